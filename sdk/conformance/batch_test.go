@@ -28,7 +28,8 @@ type batchResult struct {
 // bulky makes a message so large that a request holds only two.
 var bulky = object{"body": strings.Repeat("x", 100<<10)}
 
-var noBatches = problem(http.StatusNotFound, "NO_SUCH_PATH", "refused")
+// noBatches rejects a whole batch, so that the SDK sends its messages singly.
+var noBatches = problem(http.StatusInsufficientStorage, "INBOX_FULL", "refused")
 
 // items returns n messages that each increment the case's counter.
 func (e *env) items(n int, options ...object) (items []object) {
@@ -115,7 +116,7 @@ func testBatch(e *env) {
 	items[5]["key"] = ".."
 	for range 2 {
 		e.processBatch(e.client, items).settles("ack 1", "retry COMPARE_FAILED", "ack 2", "ack 1",
-			e.action("dead_letter")+" CONFLICT", "retry INVALID_ARGUMENT not_applied", "ack 3")
+			"dead_letter CONFLICT", "retry INVALID_ARGUMENT not_applied", "ack 3")
 	}
 	require.True(e, resultOf[receipt](e.process(e.client, e.counting(), items[6])).Replayed)
 	require.Equal(e, "3", e.counter())
@@ -143,9 +144,8 @@ func inTurn(e *env, faults map[string]fault, test func(*env, fault)) {
 
 func testBatchFallback(e *env) {
 	inTurn(e, map[string]fault{
-		"old node":       noBatches,
 		"feature level":  problem(http.StatusNotImplemented, "UNKNOWN_COMMAND", "refused"),
-		"full disk":      problem(http.StatusInsufficientStorage, "INBOX_FULL", "refused"),
+		"full disk":      noBatches,
 		"proxy limit":    reply(http.StatusRequestEntityTooLarge, object{}),
 		"response quota": runOnlyFirst,
 	}, func(e *env, f fault) {

@@ -12,15 +12,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // testCase runs once for each SDK.
 type testCase struct {
 	name string
 	run  func(*env)
-	// released reports whether the case also runs against release 0.2.0.
-	released bool
 	// cancels reports whether the case needs an SDK whose calls can be cancelled.
 	cancels bool
 	// advanced reports whether the case needs a feature that a basic SDK lacks.
@@ -33,19 +30,21 @@ type testCase struct {
 }
 
 var cases = []testCase{
-	{name: "values", run: testValues, released: true},
-	{name: "keys", run: testKeys, released: true},
-	{name: "integers", run: testIntegers, released: true},
+	{name: "values", run: testValues},
+	{name: "keys", run: testKeys},
+	{name: "integers", run: testIntegers},
 	{name: "invalid keys", run: testInvalidKeys},
-	{name: "list", run: testList, released: true},
-	{name: "compare and swap", run: testCompareAndSwap, released: true},
-	{name: "transactions", run: testTransactions, released: true},
+	{name: "list", run: testList},
+	{name: "compare and swap", run: testCompareAndSwap},
+	{name: "transactions", run: testTransactions},
 	{name: "comparisons", run: testComparisons},
 	{name: "reverse list", run: testReverseList},
 	{name: "keep TTL", run: testKeepTTL},
 	{name: "refresh", run: testRefresh},
 	{name: "TTL operations in messages", run: testTTLsInMessages},
 	{name: "TTL operations under a lock", run: testFencedTTLs, advanced: true},
+	{name: "unknown operation", run: testUnknownOperation},
+	{name: "unknown operation in a message", run: testUnknownOperationInMessage},
 	{name: "unknown then an older node", run: testUnknownThenOlderNode},
 
 	{name: "endpoints", run: testEndpoints},
@@ -55,8 +54,8 @@ var cases = []testCase{
 	{name: "untrusted CA", run: testUntrustedCA},
 	{name: "redirect", run: testRedirect},
 
-	{name: "idempotency key", run: testIdempotencyKey, released: true},
-	{name: "lost write responses", run: testLostWriteResponses, released: true},
+	{name: "idempotency key", run: testIdempotencyKey},
+	{name: "lost write responses", run: testLostWriteResponses},
 	{name: "read timeout", run: testReadTimeout},
 	{name: "unknown outcome", run: testUnknownOutcome},
 	{name: "unknown then rejected", run: testUnknownThenRejected},
@@ -69,20 +68,20 @@ var cases = []testCase{
 	{name: "watch revoked token", run: testWatchRevokedToken, advanced: true},
 	{name: "consistent listing", run: testConsistentListing, advanced: true},
 
-	{name: "once duplicates", run: testDuplicates, released: true},
+	{name: "once duplicates", run: testDuplicates},
 	{name: "once keys", run: testMessageKeys},
-	{name: "once in progress", run: testInProgress, released: true},
-	{name: "once conflict", run: testConflict, released: true},
-	{name: "once exception", run: testException, released: true, timed: true},
+	{name: "once in progress", run: testInProgress},
+	{name: "once conflict", run: testConflict},
+	{name: "once exception", run: testException, timed: true},
 	{name: "once resolved by an operator", run: testResolve, timed: true},
 	{name: "once long exception", run: testLongException},
 	{name: "once unreported exception", run: testUnreportedException},
 	{name: "once nested error", run: testNestedError},
-	{name: "once not sent", run: testNotSent, released: true},
-	{name: "once unstorable result", run: testUnstorableResult, released: true},
+	{name: "once not sent", run: testNotSent},
+	{name: "once unstorable result", run: testUnstorableResult},
 	{name: "once expired result", run: testExpiredResult},
 	{name: "once unknown status", run: testUnknownStatus},
-	{name: "once lost responses", run: testLostOnceResponses, released: true},
+	{name: "once lost responses", run: testLostOnceResponses},
 	{name: "once unconfirmed completion", run: testUnconfirmedCompletion},
 	{name: "once completion after an outage", run: testCompletionAfterOutage},
 	{name: "once attempt limit", run: testAttemptLimit},
@@ -93,15 +92,15 @@ var cases = []testCase{
 	{name: "once cancelled before start", run: testCancelledBeforeStart, cancels: true},
 	{name: "once cancelled after success", run: testCancelledAfterSuccess, cancels: true},
 
-	{name: "process", run: testProcess, released: true},
+	{name: "process", run: testProcess},
 	{name: "process rejected", run: testProcessRejected},
-	{name: "once transaction", run: testStagedTransaction, released: true},
+	{name: "once transaction", run: testStagedTransaction},
 	{name: "once transaction without result", run: testTransactionWithoutResult},
 	{name: "once transaction rejected", run: testRejectedTransaction},
 	{name: "stopped message", run: testStoppedMessage},
 	{name: "imported keys", run: testImportedKeys},
 
-	{name: "batch", run: testBatch, released: true},
+	{name: "batch", run: testBatch},
 	{name: "batch splitting", run: testBatchSplitting},
 	{name: "batch fallback", run: testBatchFallback},
 	{name: "batch malformed responses", run: testBatchMalformedResponses},
@@ -112,7 +111,7 @@ var cases = []testCase{
 	{name: "batch cancelled", run: testCancelledBatch, cancels: true},
 	{name: "batch entity order", run: testBatchEntityOrder, entities: true},
 
-	{name: "once lease renewal", run: testLeaseRenewal, released: true, timed: true},
+	{name: "once lease renewal", run: testLeaseRenewal, timed: true},
 	{name: "once lease lost", run: testLeaseLost, timed: true},
 	{name: "once lease expired on arrival", run: testLeaseExpiredOnArrival},
 	{name: "once killed worker", run: testKilledWorker},
@@ -127,18 +126,15 @@ type env struct {
 	cluster *cluster
 	// unique is the case's own key prefix and consumer name.
 	unique string
-	// released reports whether the cluster runs release 0.2.0, whose responses include neither
-	// actions nor failure counts.
-	released bool
 }
 
-func newEnv(t *testing.T, c *cluster, d *driver, released bool) *env {
-	return &env{T: t, client: connect(t, d, c), cluster: c, unique: rand.Text(), released: released}
+func newEnv(t *testing.T, c *cluster, d *driver) *env {
+	return &env{T: t, client: connect(t, d, c), cluster: c, unique: rand.Text()}
 }
 
 // each concurrently runs one subtest per variant, and gives every subtest its own env.
 func each[T any](e *env, variants map[string]T, test func(*env, T)) {
-	runConcurrently(e.T, variants, func(t *testing.T, variant T) { test(newEnv(t, e.cluster, e.driver, e.released), variant) })
+	runConcurrently(e.T, variants, func(t *testing.T, variant T) { test(newEnv(t, e.cluster, e.driver), variant) })
 }
 
 func (e *env) key(name string) string  { return e.unique + "/" + name }
@@ -153,15 +149,6 @@ func (e *env) deliver(c *client, options ...object) *call {
 }
 
 func (e *env) message() message { return e.cluster.message(e.T, e.unique, messageKey) }
-
-// action returns the action that the SDK is expected to report. This is normally the given action.
-// Against release 0.2.0 it is "retry", because that release's responses include no action.
-func (e *env) action(action string) string {
-	if e.released {
-		return "retry"
-	}
-	return action
-}
 
 func (e *env) connect(options ...object) *client {
 	return connect(e.T, e.driver, e.cluster, options...)
@@ -197,7 +184,7 @@ func timeOutAfter(e *env, n int, route string, start func(e *env, c *client, p *
 		}
 		require.Greater(e, time.Since(began), timeout/2, "%v failed early, without %d requests: %+v", call, n, got)
 		require.Less(e, 2*timeout, waitTimeout, "%v did not send %d requests in %v: %+v", call, n, timeout, got)
-		e = newEnv(e.T, e.cluster, e.driver, e.released)
+		e = newEnv(e.T, e.cluster, e.driver)
 	}
 }
 
@@ -212,12 +199,11 @@ func startDrivers(t *testing.T, sdks []sdk, c *cluster) (drivers []*driver) {
 }
 
 // runCases starts the cases as parallel subtests.
-func runCases(t *testing.T, c *cluster, drivers []*driver, selected []testCase, released bool) {
+func runCases(t *testing.T, c *cluster, drivers []*driver, selected []testCase) {
 	timedDrivers := map[*driver]*driver{}
 	for _, tc := range selected {
 		for _, d := range drivers {
-			if (released && !tc.released) || (tc.cancels && !d.cancellable) || (tc.advanced && d.basic) ||
-				(tc.entities && !d.entities) {
+			if (tc.cancels && !d.cancellable) || (tc.advanced && d.basic) || (tc.entities && !d.entities) {
 				continue
 			}
 			if tc.timed {
@@ -228,7 +214,7 @@ func runCases(t *testing.T, c *cluster, drivers []*driver, selected []testCase, 
 			}
 			t.Run(tc.name+"/"+d.name, func(t *testing.T) {
 				d.turns.take(t)
-				tc.run(newEnv(t, c, d, released))
+				tc.run(newEnv(t, c, d))
 			})
 		}
 	}
@@ -238,21 +224,9 @@ func TestConformance(t *testing.T) {
 	sdks := enabledSDKs(t)
 	c := startCluster(t, currentVersion(t), clustertest.Steady()...)
 	drivers := startDrivers(t, sdks, c)
-	runCases(t, c, drivers, slices.Concat(cases, sessionCases), false)
+	runCases(t, c, drivers, slices.Concat(cases, sessionCases))
 	if python := os.Getenv(pythonVariable); python != "" {
 		t.Run("forked session", func(t *testing.T) { testForkedSession(t, c, python) })
-	}
-	if in := installedWithJava(t); in.classpath != "" { // TestAcrossVersions has the other SDKs.
-		t.Run("imported keys with released Java", func(t *testing.T) {
-			old := startDrivers(t, in.installJavaRelease(t, released.V050, "Driver").sdks(t), c)
-			testImportedKeys(newEnv(t, c, old[0], false))
-		})
-		t.Run("Java with nodes at level 6", func(t *testing.T) {
-			programs, err := released.Build(t.Context(), released.V080, clustertest.TempDir(t))
-			require.NoError(t, err)
-			old := startCluster(t, programs, clustertest.Steady()...)
-			testOlderNodes(t, old, startDrivers(t, installation{classpath: in.classpath}.sdks(t), old))
-		})
 	}
 	t.Run("concurrent duplicates", func(t *testing.T) { testConcurrentDuplicates(t, c, drivers) })
 	t.Run("shared messages", func(t *testing.T) { testSharedMessages(t, c, drivers) })

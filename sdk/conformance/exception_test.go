@@ -41,20 +41,12 @@ func raising(step, text string) object { return steps(step).with(object{"message
 
 func testException(e *env) {
 	each(e, modes, func(e *env, m mode) {
-		options := m.options
-		if e.released && options["idempotency_window_ms"] != nil {
-			// Release 0.2.0 cannot end a grant that has an idempotency window, so the test must
-			// wait for the lease to expire.
-			options = options.with(shortLived)
-		}
-		first := e.deliver(e.releasing(), options, raising("raise", "the bank timed out"))
+		first := e.deliver(e.releasing(), m.options, raising("raise", "the bank timed out"))
 		first.failsWith(failure{Kind: "handler", Message: "the bank timed out"})
-		if !e.released {
-			record := e.message()
-			require.NotEqual(e, "in_progress", record.State)
-			require.Equal(e, 1, record.Failures)
-			require.Contains(e, record.LastError, "the bank timed out")
-		}
+		record := e.message()
+		require.NotEqual(e, "in_progress", record.State)
+		require.Equal(e, 1, record.Failures)
+		require.Contains(e, record.LastError, "the bank timed out")
 		requireRecovery(e, m, first.started())
 	})
 }

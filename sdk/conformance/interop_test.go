@@ -46,10 +46,10 @@ func testSharedMessages(t *testing.T, c *cluster, drivers []*driver) {
 	for i, first := range drivers {
 		for _, second := range slow.Size([]*driver{drivers[(i+1)%len(drivers)]}, drivers) {
 			t.Run(first.name+" to "+second.name, func(t *testing.T) {
-				writer, e := connect(t, first, c), newEnv(t, c, second, false)
+				writer, e := connect(t, first, c), newEnv(t, c, second)
 				shareResults(e, writer)
 				shareFingerprint(e, writer)
-				shareDownstreamKey(e, newEnv(t, c, first, false).releasing())
+				shareDownstreamKey(e, newEnv(t, c, first).releasing())
 				shareIdempotencyKeys(e, writer)
 			})
 		}

@@ -13,7 +13,6 @@ import (
 
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
@@ -85,9 +84,6 @@ func testJavaSQL(t *testing.T, in installation) {
 		"sqlite": func(t *testing.T, _ int) {
 			file := filepath.Join(t.TempDir(), "inbox.db")
 			share(t, "sqlite", file, "jdbc:sqlite:"+file)
-			current := deliverers("sqlite", file, "jdbc:sqlite:"+file)
-			old := deliverer{current["java"].project, in.installJavaRelease(t, released.V050, "Deliver").java("io.kvonce.Deliver")}
-			testImportedKeyConflicts(t, current, map[string]deliverer{"java": old})
 			settings := regexp.MustCompile(`shop\.db([^"]*)`).FindStringSubmatch(doctest.Read(t, javaSQLGuide))[1]
 			testDurabilityWarning(t, deliverers("sqlite", file+"?_sync=EXTRA", "jdbc:sqlite:"+file+settings), 0)
 		},

@@ -76,7 +76,7 @@ func startWorker(e *env, function object) *worker {
 	c := connect(e.T, w.driver, e.cluster)
 	c.warmUp()
 	for name, m := range modes {
-		w.envs[name] = newEnv(e.T, e.cluster, e.driver, e.released)
+		w.envs[name] = newEnv(e.T, e.cluster, e.driver)
 		w.deliveries[name] = w.envs[name].deliver(c, m.options, shortLived, function, returning("first"))
 	}
 	return w

@@ -12,9 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // history tracks what clients have recorded in a cluster. These records must survive every
@@ -124,34 +122,4 @@ func (c *cluster) backUpAndRestore(t *testing.T) {
 		require.NoError(t, err, "%s", output)
 	}
 	c.start(t, c.members...)
-}
-
-// TestReleasedVersion, like TestConformance, does not run in parallel with other tests. Their
-// compilers and clusters would use so much CPU that this test's short leases would expire.
-func TestReleasedVersion(t *testing.T) {
-	sdks := onePerLanguage(enabledSDKs(t), "python-async")
-	programs, err := released.Build(t.Context(), released.V020, clustertest.TempDir(t))
-	require.NoError(t, err)
-	c := startCluster(t, programs, clustertest.Steady()...)
-	drivers := startDrivers(t, sdks, c)
-	// The status comes from one node, which may be a lagging follower.
-	eventually(t, "the feature level matches the release", func() bool { return c.featureLevel(t) == released.Levels[released.V020] })
-	t.Run("cases", func(t *testing.T) { runCases(t, c, drivers, cases, true) })
-	t.Run("newer calls", func(t *testing.T) { testOlderNodes(t, c, drivers) })
-
-	h := newHistory(t, c, drivers)
-	h.extend(t)
-	c.programs = currentVersion(t)
-	l := startLoad(t, c, drivers)
-	for _, n := range c.members {
-		l.during(func() { require.NoError(t, n.Restart(t.Context())) })
-		clustertest.WaitReady(t, c.Cluster)
-		l.awaitProgress()
-	}
-	eventually(t, "the feature level rises", func() bool { return c.featureLevel(t) == fsm.FeatureLevel })
-	l.verify()
-	h.verify(t)
-	for _, d := range drivers {
-		t.Run("upgraded/"+d.name, func(t *testing.T) { testException(newEnv(t, c, d, false)) })
-	}
 }

@@ -255,11 +255,11 @@ func testContention(t *testing.T, c *cluster, drivers []*driver) {
 		}
 	}
 	// All of them are in the queue before the first one starts.
-	e := newEnv(t, c, drivers[0], false)
+	e := newEnv(t, c, drivers[0])
 	gate := e.session().lock(name)
 	gate.held()
 	contenders["gate"] = func(t *testing.T) {
-		newEnv(t, c, drivers[0], false).awaitQueue(name, len(drivers)+2)
+		newEnv(t, c, drivers[0]).awaitQueue(name, len(drivers)+2)
 		require.NoError(t, gate.unlock().decode(new(any)))
 	}
 	runConcurrently(t, contenders, func(t *testing.T, contend func(*testing.T)) { contend(t) })

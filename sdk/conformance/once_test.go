@@ -82,7 +82,7 @@ func testConflict(e *env) {
 	each(e, map[string]string{"body": "body", "fingerprint": "fingerprint"}, func(e *env, field string) {
 		original := strings.Repeat("longer than a fingerprint may be, é ", 4)
 		e.deliver(e.client, object{field: original}, returning("first")).returns("first")
-		conflict := failure{Code: "CONFLICT", Status: http.StatusUnprocessableEntity, Action: e.action("dead_letter")}
+		conflict := failure{Code: "CONFLICT", Status: http.StatusUnprocessableEntity, Action: "dead_letter"}
 		requireRejected(e, conflict, object{field: binary("other\xff")})
 		requireDuplicate(e, "first", object{field: binary(original)})
 

@@ -50,7 +50,7 @@ func testProcess(e *env) {
 	require.True(e, duplicate.Replayed)
 	require.Equal(e, "1", duplicate.Txn.Results[0].Number)
 	e.process(e.client, e.counting(), object{"body": "second"}).
-		failsWith(failure{Code: "CONFLICT", Action: e.action("dead_letter")})
+		failsWith(failure{Code: "CONFLICT", Action: "dead_letter"})
 	require.Equal(e, "1", e.counter())
 }
 
@@ -93,7 +93,7 @@ func testTransactionWithoutResult(e *env) {
 func testRejectedTransaction(e *env) {
 	modeOf := map[string]string{"COMPARE_FAILED": "default", "BELOW_MIN": "window", "REQUEST_TOO_LARGE": "rerunnable"}
 	for code, name := range modeOf {
-		e, m := newEnv(e.T, e.cluster, e.driver, e.released), modes[name]
+		e, m := newEnv(e.T, e.cluster, e.driver), modes[name]
 		first := e.deliver(e.releasing(), m.options, staging(rejectedTxns(e)[code]), returning("done"))
 		require.Contains(e, first.failsWith(failure{Code: "HANDLER_FAILED", Action: "retry"}).Message, code)
 		require.Equal(e, missing, e.counter())

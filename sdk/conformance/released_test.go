@@ -11,19 +11,17 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/released"
-	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
-
-// withSDKs lists the releases that have SDKs, and the responses that all cases expect. Both came
-// with feature level 3.
-var withSDKs = slow.OldestAndNewest(released.Supporting(3))
 
 // crossVersionCases cover every route that the SDKs use, and wait for no lease or timeout.
 var crossVersionCases = []string{
-	"values", "list", "integers", "compare and swap", "transactions", "authentication", "idempotency key",
-	"watch listing then changes", "consistent listing", "once duplicates", "once conflict", "once exception", "once not sent",
+	"values", "list", "reverse list", "integers", "compare and swap", "transactions", "refresh", "authentication",
+	"idempotency key", "watch listing then changes", "consistent listing", "lock queue", "batch", "imported keys",
+	"once duplicates", "once conflict", "once exception", "once not sent", "once maybe sent", "once attempt limit",
+	"once transaction",
 }
 
 // installRelease prepares a release's SDKs with the tools of in.
@@ -38,54 +36,82 @@ func (in installation) installRelease(t *testing.T, version string) installation
 		output, err := exec.Command(filepath.Join(old.nodeDir, "node_modules/.bin/tsc"), "--noCheck", "-p", old.nodeDir).CombinedOutput()
 		require.NoError(t, err, "%s", output)
 	}
+	if in.classpath != "" {
+		old.classpath = in.compileJavaRelease(t, source)
+	}
 	return old
 }
 
-// installJavaRelease compiles one of a release's test programs, with the classes that it uses. They
-// precede the current ones on the class path.
-func (in installation) installJavaRelease(t *testing.T, version, program string) installation {
-	source, classes := t.TempDir(), t.TempDir()
-	require.NoError(t, released.Source(t.Context(), version, source))
-	require.NoError(t, os.CopyFS(classes+"/io/kvonce/sql/inbox", os.DirFS(source+"/client/sqlinbox/sql")))
+// compileJavaRelease compiles a release's driver with the classes that it uses, and returns a class
+// path on which they precede the current ones.
+func (in installation) compileJavaRelease(t *testing.T, source string) string {
+	classes := t.TempDir()
 	project{t: t, dir: source + "/sdk/java/client/src"}.run("javac", "-J-XX:TieredStopAtLevel=1", "-encoding", "UTF-8",
 		"-proc:none", "-Xprefer:source", "-sourcepath", "main/java:test/java", "-cp", in.classpath, "-d", classes,
-		"test/java/io/kvonce/"+program+".java")
-	return installation{classpath: classes + ":" + in.classpath}
+		"test/java/io/kvonce/Driver.java")
+	return classes + ":" + in.classpath
 }
 
-// Like TestConformance, this test is not parallel.
+// Users can upgrade their clients before or after their nodes. Like TestConformance, this test is not
+// parallel.
 func TestAcrossVersions(t *testing.T) {
-	current := installed(t)
-	for _, version := range withSDKs {
-		number, old := released.Numbers[version], current.installRelease(t, version)
-		t.Run("SDKs "+number+" with current nodes", func(t *testing.T) {
-			var more []string
-			if released.Levels[version] >= 5 { // The case needs batches.
-				more = []string{"imported keys"}
-			}
-			runCrossVersionCases(t, onePerLanguage(old.sdks(t), "python-async"), currentVersion(t), more...)
-		})
-		t.Run("current SDKs with nodes "+number, func(t *testing.T) {
-			programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))
-			require.NoError(t, err)
-			c, drivers := runCrossVersionCases(t, onePerLanguage(current.sdks(t), "python-sync"), programs, "batch")
-			if released.Levels[version] < 4 {
-				testSessionsUnsupported(t, c, drivers)
-			}
-			if released.Levels[version] < 7 {
-				testOlderNodes(t, c, drivers)
-			}
-		})
+	current := installedWithJava(t)
+	t.Run("released SDKs with current nodes", func(t *testing.T) {
+		sdks := current.installRelease(t, released.Latest).sdks(t)
+		runCrossVersionCases(t, onePerLanguage(sdks, "python-async"), currentVersion(t))
+	})
+	t.Run("current SDKs with released nodes", func(t *testing.T) {
+		runCrossVersionCases(t, onePerLanguage(current.sdks(t), "python-sync"), releasedVersion(t))
+	})
+}
+
+func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs) {
+	selected := slices.DeleteFunc(slices.Concat(cases, sessionCases), func(tc testCase) bool {
+		return !slices.Contains(crossVersionCases, tc.name)
+	})
+	require.Len(t, selected, len(crossVersionCases))
+	c := startCluster(t, programs, clustertest.Steady()...)
+	c.awaitFeatureLevel(t, released.Levels[released.Latest])
+	runCases(t, c, startDrivers(t, sdks, c), selected)
+}
+
+// TestReleasedVersion upgrades the last release's nodes one at a time, under the load of that
+// release's SDKs and of the current ones. Like TestConformance, it is not parallel.
+func TestReleasedVersion(t *testing.T) {
+	current := installedWithJava(t)
+	sdks := onePerLanguage(current.sdks(t), "python-async")
+	for _, old := range onePerLanguage(current.installRelease(t, released.Latest).sdks(t), "python-async") {
+		old.name = "released " + old.name
+		sdks = append(sdks, old)
+	}
+	c := startCluster(t, releasedVersion(t), clustertest.Steady()...)
+	c.awaitFeatureLevel(t, released.Levels[released.Latest])
+	drivers := startDrivers(t, sdks, c)
+	h := newHistory(t, c, drivers)
+	h.extend(t)
+
+	c.programs = currentVersion(t)
+	l := startLoad(t, c, drivers)
+	for _, n := range c.members {
+		l.during(func() { require.NoError(t, n.Restart(t.Context())) })
+		clustertest.WaitReady(t, c.Cluster)
+		l.awaitProgress()
+	}
+	c.awaitFeatureLevel(t, fsm.FeatureLevel)
+	l.verify()
+	h.verify(t)
+	for _, d := range drivers {
+		t.Run("upgraded/"+d.name, func(t *testing.T) { testException(newEnv(t, c, d)) })
 	}
 }
 
-// runCrossVersionCases also runs the cases in more, which not every release's SDKs support.
-func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs, more ...string) (*cluster, []*driver) {
-	names := slices.Concat(crossVersionCases, more)
-	selected := slices.DeleteFunc(slices.Clone(cases), func(tc testCase) bool { return !slices.Contains(names, tc.name) })
-	require.Len(t, selected, len(names))
-	c := startCluster(t, programs, clustertest.Steady()...)
-	drivers := startDrivers(t, sdks, c)
-	runCases(t, c, drivers, selected, false)
-	return c, drivers
+func releasedVersion(t *testing.T) released.Programs {
+	programs, err := released.Build(t.Context(), released.Latest, clustertest.TempDir(t))
+	require.NoError(t, err)
+	return programs
+}
+
+// awaitFeatureLevel polls, because a released node is ready before its cluster's level has risen.
+func (c *cluster) awaitFeatureLevel(t *testing.T, level uint32) {
+	eventually(t, "the feature level has risen", func() bool { return c.featureLevel(t) >= level })
 }

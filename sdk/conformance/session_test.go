@@ -29,7 +29,6 @@ var sessionCases = []testCase{
 	{name: "session cancelled write", run: testSessionCancelledWrite, cancels: true},
 	{name: "session expiry in flight", run: testExpiryInFlight},
 	{name: "session ephemeral keys", run: testEphemeralKeys},
-	{name: "session feature level", run: testSessionFeatureLevel},
 
 	{name: "lock queue", run: testLockQueue, advanced: true},
 	{name: "lock forced release", run: testForcedRelease, advanced: true},
@@ -290,12 +289,4 @@ func testEphemeralKeys(e *env) {
 	loss.succeeds()
 	lifetime.send("check").failsWith(ephemeralLost)
 	require.Equal(e, []string{missing, missing}, []string{e.value(member), e.value(claimed)})
-}
-
-// Only the node knows whether its cluster needs an upgrade or is still starting.
-func testSessionFeatureLevel(e *env) {
-	c, p := e.proxied()
-	p.always(registerRoute, problem(http.StatusNotImplemented, "UNKNOWN_COMMAND", "refused"))
-	failed := c.session().increment(e.key("counter")).failsWith(failure{Code: "UNKNOWN_COMMAND", Outcome: "not_applied"})
-	require.Contains(e, failed.Message, "injected by the proxy")
 }

@@ -23,16 +23,8 @@ import (
 func TestSessions(t *testing.T) {
 	sdks := enabledSDKs(t)
 	machine.take(t)
-	c := startCluster(t, currentVersion(t), "--hold-feature-level=3")
+	c := startCluster(t, currentVersion(t))
 	drivers := startDrivers(t, sdks, c)
-	t.Run("level 3", func(t *testing.T) { testSessionsUnsupported(t, c, drivers) })
-	c.flags = []string{"--hold-feature-level=6"}
-	c.restart(t)
-	eventually(t, "the feature level is 6", func() bool { return c.featureLevel(t) == 6 })
-	t.Run("level 6", func(t *testing.T) { testTTLsUnsupported(t, c, drivers, "upgrade") })
-	c.flags = []string{"--hold-feature-level=0"}
-	c.restart(t)
-	eventually(t, "the feature level rises", func() bool { return c.featureLevel(t) >= 7 })
 
 	t.Run("volume", func(t *testing.T) { testVolume(t, c, drivers) })
 	if contenders := withLocks(drivers); len(contenders) > 0 {
@@ -44,22 +36,6 @@ func TestSessions(t *testing.T) {
 
 func withLocks(drivers []*driver) []*driver {
 	return slices.DeleteFunc(slices.Clone(drivers), func(d *driver) bool { return d.basic })
-}
-
-func testSessionsUnsupported(t *testing.T, c *cluster, drivers []*driver) {
-	for _, d := range drivers {
-		e := newEnv(t, c, d, false)
-		s, key := e.session(), e.key("counter")
-		calls := []*call{s.increment(key)}
-		if !d.basic {
-			calls = append(calls, s.lock(e.key("lock")).acquisition)
-		}
-		for _, call := range calls {
-			require.Contains(t, call.failsWith(failure{Code: "UNKNOWN_COMMAND", Outcome: "not_applied"}).Message, "feature level 4")
-		}
-		e.awaitQueue(e.key("lock"), 0)
-		require.Equal(t, missing, e.value(key))
-	}
 }
 
 // usage is what the cluster retains for its clients.
@@ -181,7 +157,7 @@ func testSessionFailover(t *testing.T, c *cluster, drivers []*driver) {
 func testSessionRestore(t *testing.T, c *cluster, drivers []*driver) {
 	var afterwards []func()
 	for _, d := range drivers {
-		e := newEnv(t, c, d, false)
+		e := newEnv(t, c, d)
 		proxied, p := e.proxied()
 		s, interrupted, key := e.session(), proxied.session(), e.key("counter")
 		lifetime := s.putEphemeral(e.key("member"))

@@ -40,13 +40,3 @@ func testImportedSQLKeys(t *testing.T, languages map[string]deliverer) {
 		t.Run(name, func(t *testing.T) { require.Equal(t, want, languages[name].deliver(t, messages...)) })
 	}
 }
-
-// testImportedKeyConflicts checks that workers from before the import feature do not apply an imported key.
-func testImportedKeyConflicts(t *testing.T, current, old map[string]deliverer) {
-	importer := current[slices.Max(slices.Collect(maps.Keys(current)))] // any but Go
-	importer.deliver(t, object{"import": []string{"imported"}})
-	for name, d := range old {
-		got := d.deliver(t, redelivery("imported", ""), redelivery("imported", "any"))
-		require.Equal(t, []string{"CONFLICT", "CONFLICT"}, got, name)
-	}
-}

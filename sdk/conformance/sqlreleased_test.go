@@ -23,9 +23,6 @@ func TestSQLInboxAcrossVersions(t *testing.T) {
 		t.Run(number+"/postgres", func(t *testing.T) {
 			env := postgresEnv(startDatabase(t, sqlserver.StartPostgres))
 			testSharedKeys(t, old.deliverers(t, env), current.deliverers(t, env))
-			if version == released.V050 {
-				testImportedKeyConflicts(t, current.deliverers(t, env), old.deliverers(t, env))
-			}
 		})
 		if current.python == "" {
 			continue

@@ -4,9 +4,7 @@ package conformance
 
 import (
 	"fmt"
-	"net/http"
 	"slices"
-	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -117,7 +115,7 @@ func testTTLsInMessages(e *env) {
 	require.Equal(e, uint64(2), e.requireStored(key, "second", time.Hour).Version)
 
 	// A missing key is the message's fault, so it counts against the attempts.
-	e = newEnv(e.T, e.cluster, e.driver, e.released)
+	e = newEnv(e.T, e.cluster, e.driver)
 	rejected := e.deliver(e.releasing(), modes["rerunnable"].options, object{"max_attempts": 5},
 		staging(e.counting(keepTTLOp(absent, "value"))))
 	require.Contains(e, rejected.failsWith(failure{Code: "HANDLER_FAILED", Action: "retry"}).Message, "NOT_FOUND")
@@ -163,58 +161,4 @@ func testReverseList(e *env) {
 	require.Equal(e, "value", string(all[len(all)-1].Value))
 	require.Equal(e, keys[3:21], keysOf(list(bounds, object{"keys_only": true})))
 	require.Empty(e, list(object{"start": binary(keys[0]), "end": binary(keys[1])}))
-}
-
-// An older node's rejection proves nothing about an attempt that a newer node has received.
-func testUnknownThenOlderNode(e *env) {
-	key := e.key("key")
-	e.put(key, "value").succeeds()
-	c, p := e.proxied()
-	p.next(txnRoute, dropResponse, reply(http.StatusBadRequest,
-		object{"code": "INVALID_ARGUMENT", "outcome": "refused", "detail": `then[0] has an unknown field "refresh"`}))
-	c.refresh(key, time.Hour).failsWith(failure{Code: "UNKNOWN_COMMAND", Outcome: "unknown"})
-	e.requireStored(key, "value", time.Hour)
-}
-
-// testTTLsUnsupported needs a cluster that is below feature level 7.
-func testTTLsUnsupported(t *testing.T, c *cluster, drivers []*driver, remedy string) {
-	for _, d := range drivers {
-		e := newEnv(t, c, d, false)
-		key := e.key("key")
-		e.put(key, "first").succeeds()
-		txn := e.counting(refreshOp(key, time.Hour))
-		requireUnsupported := func(outcome string, calls ...*call) {
-			for _, call := range calls {
-				require.Contains(t, call.failsWith(failure{Code: "UNKNOWN_COMMAND", Outcome: outcome}).Message, remedy, "%v", call)
-			}
-			stored := resultOf[entry](e.get(key))
-			require.Equal(t, "first", string(stored.Value))
-			require.Nil(t, stored.TTLMs)
-		}
-		// Only a session can rule out an earlier attempt, which it does by cancelling the write.
-		requireUnsupported("refused", e.refresh(key, time.Hour), e.put(key, "second", keepingTTL), e.process(e.client, txn))
-		if c.featureLevel(t) < 4 { // The rest needs sessions and staged transactions.
-			continue
-		}
-
-		s := e.session()
-		requireUnsupported("not_applied", s.refresh(key, time.Hour), s.put(key, "second", keepingTTL))
-		s.increment(e.key("later")).returns("1")
-
-		// The level is not the message's fault, so it must not be dead-lettered.
-		blocked := e.deliver(e.releasing(), modes["rerunnable"].options, object{"max_attempts": 1}, staging(txn))
-		require.Contains(t, blocked.failsWith(failure{Code: "HANDLER_FAILED", Action: "retry"}).Message, remedy)
-		require.Equal(t, missing, e.counter())
-	}
-}
-
-// testOlderNodes needs a release that predates feature level 7.
-func testOlderNodes(t *testing.T, c *cluster, drivers []*driver) {
-	testTTLsUnsupported(t, c, drivers, "a node is too old for this operation")
-	for _, d := range drivers {
-		e := newEnv(t, c, d, false)
-		e.put(e.key("key"), "value").succeeds()
-		listing := e.send("list", object{"prefix": e.unique, "reverse": true})
-		require.Contains(t, listing.failsWith(failure{Code: "UNKNOWN_COMMAND"}).Message, "upgrade it")
-	}
 }

@@ -234,7 +234,7 @@ func TestQuietWatchSurvivesAShutdown(t *testing.T) {
 		watcher := connect(t, d, c, object{"endpoints": c.urls()[:1]})
 		watches = append(watches, watcher.startWatch(object{"key": "quiet", "heartbeat_ms": 60_000, "reset": false}))
 	}
-	e := newEnv(t, c, drivers[0], false)
+	e := newEnv(t, c, drivers[0])
 	for range 10 {
 		e.write("busy", large[:16<<10])
 	}

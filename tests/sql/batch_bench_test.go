@@ -20,10 +20,10 @@ type timedLoad struct {
 	concurrency, messages, failEvery int
 }
 
-// BenchmarkBatches compares RunBatch with the Run of 0.5.0, with Run at the same concurrency, and with
-// a hand-written batch. The results are medians of the rounds' ratios. Use -benchtime 1x.
+// BenchmarkBatches compares RunBatch with Run, and with a hand-written batch. The results are medians
+// of the rounds' ratios. Use -benchtime 1x.
 func BenchmarkBatches(b *testing.B) {
-	current, old := buildWithBothVersions(b, "timedinbox", "batch.go")
+	program := buildIn(b, ".", "timedinbox")
 	server, err := sqlserver.StartPostgres("fsync=on", "shared_buffers=1GB", "max_wal_size=8GB", "max_connections=200")
 	require.NoError(b, err)
 	b.Cleanup(func() { require.NoError(b, server.Close()) })
@@ -31,14 +31,13 @@ func BenchmarkBatches(b *testing.B) {
 	w.fill(0, min(*storedKeys, 100_000), 1<<50, 1)
 	w.exec("ANALYZE")
 	few, many := *perRound/2, 2**perRound
-	batch := timedLoad{current, "batch", 128, many, 0}
+	batch := timedLoad{program, "batch", 128, many, 0}
 	for name, pair := range map[string][2]timedLoad{
-		"batch/0.5.0":        {batch, {old, "run", 16, few, 0}},
-		"failing/0.5.0":      {{current, "batch", 128, *perRound, 100}, {old, "run", 16, few, 100}},
-		"batch/run-128":      {batch, {current, "run", min(128, few), few, 0}},
-		"batch/by-hand":      {batch, {current, "hand", 128, many, 0}},
-		"single-batch/0.5.0": {{current, "batch", 1, few / 5, 0}, {old, "run", 1, few / 5, 0}},
-		"single-run/0.5.0":   {{current, "run", 1, few / 5, 0}, {old, "run", 1, few / 5, 0}},
+		"batch/run-16":     {batch, {program, "run", 16, few, 0}},
+		"failing/run-16":   {{program, "batch", 128, *perRound, 100}, {program, "run", 16, few, 100}},
+		"batch/run-128":    {batch, {program, "run", min(128, few), few, 0}},
+		"batch/by-hand":    {batch, {program, "hand", 128, many, 0}},
+		"single-batch/run": {{program, "batch", 1, few / 5, 0}, {program, "run", 1, few / 5, 0}},
 	} {
 		compareRates(b, name, func(i int) float64 { return w.rateOf(pair[i]) })
 	}
@@ -78,7 +77,7 @@ func (w *workload) rateOf(l timedLoad) float64 {
 // BenchmarkKeySize reports PostgreSQL's disk space for each key that RunBatch has stored. Use -benchtime 1x.
 func BenchmarkKeySize(b *testing.B) {
 	w := newWorkload(b, sqlinbox.Postgres, sharedServers[sqlinbox.Postgres])
-	w.rateOf(timedLoad{buildIn(b, ".", "timedinbox", "batch.go"), "batch", 128, *perRound, 0})
+	w.rateOf(timedLoad{buildIn(b, ".", "timedinbox"), "batch", 128, *perRound, 0})
 	b.ReportMetric(0, "ns/op")
 	for unit, size := range map[string]string{
 		"B/key":             "pg_total_relation_size('kvonce_inbox_messages')",

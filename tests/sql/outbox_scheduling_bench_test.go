@@ -17,7 +17,6 @@ import (
 
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
 
@@ -26,19 +25,19 @@ var (
 	outageTime  = flag.Duration("outage", time.Minute, "how long BenchmarkOutage waits, and then measures")
 )
 
-// BenchmarkScheduling compares the relay with that of 0.5.0, and with itself beside events that cannot
+// BenchmarkScheduling compares the relay with itself without its index, and beside events that cannot
 // be sent or are slow. The variants take turns, and the results are medians of the rounds' ratios.
 // Use -benchtime 1x.
 func BenchmarkScheduling(b *testing.B) {
-	current, old := buildWithBothVersions(b, "timedrelay")
+	program := buildIn(b, ".", "timedrelay")
 	for _, dialect := range serverDialects {
 		b.Run(string(dialect), func(b *testing.B) {
 			server := startDurable(b, dialect)
-			now, before := newTimedRelay(b, dialect, server, current), newTimedRelay(b, dialect, server, old).withoutIndex()
-			unindexed := newTimedRelay(b, dialect, server, current).withoutIndex()
+			relay := newTimedRelay(b, dialect, server, program)
+			unindexed := newTimedRelay(b, dialect, server, program).withoutIndex()
 			results := map[string][]float64{}
 			for range *rounds {
-				for name, value := range compareRelays(now, before, unindexed) {
+				for name, value := range compareRelays(relay, unindexed) {
 					results[name] = append(results[name], value)
 				}
 			}
@@ -50,45 +49,36 @@ func BenchmarkScheduling(b *testing.B) {
 	}
 }
 
-func compareRelays(now, before, unindexed timedRelay) map[string]float64 {
+func compareRelays(relay, unindexed timedRelay) map[string]float64 {
 	healthy, unordered := healthyEvents(*perRound), events{*perRound, "'payments'", "NULL", 200}
-	oldRate, rate := before.drain(healthy), now.drain(healthy)
+	rate := relay.drain(healthy)
 	blocked, manyBlocked := events{*backlog / 10, "'refused'", "-1", 200}, events{*perRound, "'refused'", "-1 - seq % 1000", 200}
 	return map[string]float64{
-		"drained/s":             rate,
-		"keyed/0.5.0":           rate / oldRate,
-		"no-index/0.5.0":        unindexed.drain(healthy) / oldRate,
-		"unordered/0.5.0":       now.drain(unordered) / before.drain(unordered),
-		"idle-latency/0.5.0":    now.latency() / before.latency(),
-		"two-busy-keys/alone":   now.drain(healthy, events{6000, "'slow'", "-1 - seq % 2", 200}) / rate,
-		"blocked-key/alone":     now.drain(healthy, blocked) / rate,
-		"silent-topic/alone":    now.drain(healthy, events{*perRound / 4, "'silent'", "-seq", 200}) / rate,
-		"1000-blocked/alone":    now.drain(healthy, manyBlocked) / rate,
-		"blocked-key-ms":        now.latency(blocked),
-		"1000-blocked-ms":       now.latency(manyBlocked),
-		"1000-blocked-0.5.0-ms": before.latency(manyBlocked),
+		"drained/s":           rate,
+		"no-index/keyed":      unindexed.drain(healthy) / rate,
+		"unordered/keyed":     relay.drain(unordered) / rate,
+		"two-busy-keys/alone": relay.drain(healthy, events{6000, "'slow'", "-1 - seq % 2", 200}) / rate,
+		"blocked-key/alone":   relay.drain(healthy, blocked) / rate,
+		"silent-topic/alone":  relay.drain(healthy, events{*perRound / 4, "'silent'", "-seq", 200}) / rate,
+		"1000-blocked/alone":  relay.drain(healthy, manyBlocked) / rate,
+		"idle-ms":             relay.latency(),
+		"blocked-key-ms":      relay.latency(blocked),
+		"1000-blocked-ms":     relay.latency(manyBlocked),
 	}
 }
 
-// BenchmarkOutage compares the bytes that each version writes to the WAL or the binary log while the
+// BenchmarkOutage reports the bytes that the relay writes to the WAL or the binary log while the
 // destination is down. Each variant has its own server, and all run at once. Use -benchtime 1x.
 func BenchmarkOutage(b *testing.B) {
-	current, old := buildWithBothVersions(b, "timedrelay")
+	program := buildIn(b, ".", "timedrelay")
 	for _, dialect := range serverDialects {
 		b.Run(string(dialect), func(b *testing.B) {
-			idle := newTimedRelay(b, dialect, startDurable(b, dialect), current).logDuringOutage(healthyEvents(0))
-			measure := []func(){func() { b.ReportMetric(<-idle/1e6, "no-events-MB") }}
+			var measure []func()
 			for name, waiting := range map[string]events{
-				"hanging": {50, "'silent'", "seq", 4000}, "refused": {500, "'refused'", "seq", 4000},
+				"no-events": healthyEvents(0), "hanging": {50, "'silent'", "seq", 4000}, "refused": {500, "'refused'", "seq", 4000},
 			} {
-				now := newTimedRelay(b, dialect, startDurable(b, dialect), current)
-				before := newTimedRelay(b, dialect, startDurable(b, dialect), old).withoutIndex()
-				nowBytes, oldBytes := now.logDuringOutage(waiting), before.logDuringOutage(waiting)
-				measure = append(measure, func() {
-					bytes, old := <-nowBytes, <-oldBytes
-					b.ReportMetric(bytes/1e6, name+"-MB")
-					b.ReportMetric(bytes/old, name+"/0.5.0")
-				})
+				bytes := newTimedRelay(b, dialect, startDurable(b, dialect), program).logDuringOutage(waiting)
+				measure = append(measure, func() { b.ReportMetric(<-bytes/1e6, name+"-MB") })
 			}
 			b.ReportMetric(0, "ns/op")
 			for _, report := range measure {
@@ -98,25 +88,12 @@ func BenchmarkOutage(b *testing.B) {
 	}
 }
 
-// buildWithBothVersions builds a program of testdata with the current version and with 0.5.0. Only the
-// former gets the files in addition to main.go.
-func buildWithBothVersions(b *testing.B, name string, files ...string) (current, old string) {
-	return buildIn(b, ".", name, files...), buildIn(b, releasedModule(b, released.V050), name)
-}
-
-// releasedModule returns the directory of this module in a copy of a release.
-func releasedModule(b *testing.B, version string) string {
-	source := b.TempDir()
-	require.NoError(b, released.Source(b.Context(), version, source))
-	return released.SQLTests(source)
-}
-
-func buildIn(b *testing.B, module, name string, files ...string) string {
+// buildIn builds a program of testdata with the dependencies of a module.
+func buildIn(b *testing.B, module, name string) string {
+	files, err := filepath.Glob(doctest.Path(b, "tests/sql/testdata/"+name) + "/*.go")
+	require.NoError(b, err)
 	program := filepath.Join(b.TempDir(), name)
-	cmd := exec.Command("go", "build", "-o", program)
-	for _, file := range append(files, "main.go") {
-		cmd.Args = append(cmd.Args, doctest.Path(b, "tests/sql/testdata/"+name+"/"+file))
-	}
+	cmd := exec.Command("go", append([]string{"build", "-o", program}, files...)...)
 	cmd.Dir, cmd.Env = module, append(cmd.Environ(), "CGO_ENABLED=0")
 	output, err := cmd.CombinedOutput()
 	require.NoError(b, err, "%s", output)

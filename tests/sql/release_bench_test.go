@@ -1,7 +1,10 @@
 package integration
 
 import (
+	"path/filepath"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/internal/testkit/released"
@@ -13,10 +16,12 @@ import (
 func BenchmarkNewestRelease(b *testing.B) {
 	server := startDurable(b, sqlinbox.Postgres)
 	w := newWorkload(b, sqlinbox.Postgres, func() (*sqlserver.Server, error) { return server, nil })
+	source := b.TempDir()
+	require.NoError(b, released.Source(b.Context(), released.Latest, source))
 	var inboxes []string
 	var relays []timedRelay
-	for _, module := range []string{".", releasedModule(b, released.Versions[len(released.Versions)-1])} {
-		inboxes = append(inboxes, buildIn(b, module, "timedinbox", "batch.go"))
+	for _, module := range []string{".", filepath.Join(source, "tests/sql")} {
+		inboxes = append(inboxes, buildIn(b, module, "timedinbox"))
 		relays = append(relays, newTimedRelay(b, sqlinbox.Postgres, server, buildIn(b, module, "timedrelay")))
 	}
 	for name, rate := range map[string]func(version int) float64{

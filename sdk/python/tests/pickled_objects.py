@@ -7,13 +7,8 @@ from unittest.mock import patch
 import kvonce
 from kvonce import asgi, kafka, rabbitmq, sqs, testing
 from kvonce._lifetime import Term
-
-try:
-    from kvonce._store.lock_queue import lock_lost
-    from kvonce._store.session_flows import _ephemeral_lost
-except ImportError:  # when recording 0.6.0
-    from kvonce._lock_queue import lock_lost
-    from kvonce._session_flows import _ephemeral_lost
+from kvonce._store.lock_queue import lock_lost
+from kvonce._store.session_flows import _ephemeral_lost
 
 TABLES = [
     ("sqlite", {}),

@@ -167,9 +167,9 @@ def test_a_nested_give_up_does_not_dead_letter_the_outer_message():
     assert "give_up" not in nodes.bodies("abandon")[0]
 
 
-@pytest.mark.parametrize(("fields", "expected"), [({"attempts": 2}, True), ({"attempts": 2, "failures": 1}, False)])
-def test_maybe_sent_errs_on_the_safe_side_if_the_cluster_does_not_track_it(fields, expected):
-    client = Nodes(begin=[ok(**granted().json() | fields)]).client()
+@pytest.mark.parametrize(("fields", "expected"), [({"maybe_sent": True}, True), ({}, False)])
+def test_only_the_cluster_decides_whether_an_earlier_attempt_may_have_sent(fields, expected):
+    client = Nodes(begin=[ok(**granted().json() | {"attempts": 2} | fields)]).client()
     assert client.once("c", "k", lambda attempt: attempt.maybe_sent, idempotency_window=3600) is expected
 
 

@@ -54,33 +54,6 @@ def test_invalid_arguments_are_not_sent(kind: Kind, cause: str, call: Callable[[
     assert nodes.requests == []
 
 
-@pytest.mark.parametrize(
-    ("detail", "code"),
-    [
-        ('then[0].put has an unknown field "keep_ttl"', "UNKNOWN_COMMAND"),
-        ('then[0].put has no field "keep_ttl", only key', "UNKNOWN_COMMAND"),
-        ("then_ops[0] is of an unknown kind", "UNKNOWN_COMMAND"),
-        ('then[0].put has an unknown field "other"; valid fields: keep_ttl', "INVALID_ARGUMENT"),
-    ],
-)
-def test_only_an_older_node_gets_the_remedy(kind: Kind, detail: str, code: str) -> None:
-    rejection = httpx.Response(400, json={"code": "INVALID_ARGUMENT", "outcome": "refused", "detail": detail})
-    with pytest.raises(kvonce.KvonceError) as caught:
-        Nodes(rejection).client(kind).put("k", "v", keep_ttl=True)
-    assert (caught.value.code, caught.value.outcome) == (code, "refused")
-    assert ("upgrade all nodes" in caught.value.message) == (code == "UNKNOWN_COMMAND")
-
-
-def test_the_remedy_for_an_unknown_operation_names_no_operation_or_level(kind: Kind) -> None:
-    detail = "then_ops[0] is of an unknown kind"
-    rejection = httpx.Response(400, json={"code": "INVALID_ARGUMENT", "outcome": "refused", "detail": detail})
-    with pytest.raises(kvonce.KvonceError) as caught:
-        Nodes(rejection).client(kind).txn(then=[Op.delete("k")])
-    assert caught.value.message == (
-        "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level"
-    )
-
-
 def test_a_reverse_listing_fetches_growing_pages_as_needed() -> None:
     nodes = Nodes(page("dcb", next="/v1/kv?"), page("a"))
     listing = nodes.client().list(start="a", end="e", reverse=True)

@@ -109,13 +109,6 @@ def test_lost_history_is_an_error_without_reset_even_if_a_node_is_down(take, mon
         take(Nodes(GONE, GONE, REFUSED), 1, key="k", after=1, reset=False)
 
 
-def test_reports_nodes_without_watches(take):
-    nodes = Nodes(problem(404, "NO_SUCH_PATH", "not_applied"))
-    with pytest.raises(kvonce.UnavailableError, match="does not support watches"):
-        take(nodes, 1, key="k")
-    assert len(nodes.requests) == 3
-
-
 def test_an_interrupted_listing_starts_again(kind):
     nodes = Nodes(stream(RESET, listing("old", 9, more=True)), stream(RESET, listing("new", 10)))
     result = nodes.client(kind).list_consistent("")

@@ -32,13 +32,9 @@ def test_a_node_ignores_the_environment_and_leaves_nothing(tmp_path, monkeypatch
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_node_starts_with_all_features_unless_they_are_held(kvnode):
-    def level(node):
-        return httpx.get(node.url + "/v1/status", trust_env=False, verify=False, timeout=60).json()["feature_level"]
-
-    assert level(kvnode) >= 4
-    with testing.LocalNode("--hold-feature-level=2") as held:
-        assert level(held) == 2
+def test_a_node_starts_with_all_features(kvnode):
+    status = httpx.get(kvnode.url + "/v1/status", trust_env=False, verify=False, timeout=60).json()
+    assert [member["feature_level"] for member in status["members"]] == [status["feature_level"]]
 
 
 def test_a_node_that_cannot_start_names_the_cause(tmp_path, monkeypatch):

@@ -183,7 +183,6 @@ export class Client {
     const start = optional("start", options.start, queryValue);
     const end = optional("end", options.end, queryValue) ?? "";
     const reverse = optional("reverse", options.reverse, checkBoolean) ?? false;
-    // Older nodes reject `end` and `reverse`, even with their default values.
     const fixed = { keys_only: keysOnly || undefined, reverse: reverse || undefined };
     const pathTo = (bound: string, limit: number | undefined): string =>
       `/v1/kv${query({ prefix, start, end: bound || undefined, ...fixed, limit })}`;

@@ -84,7 +84,7 @@ async function becomesReady(child: ChildProcess, url: string, name: string): Pro
   const isReady = async (): Promise<boolean> => {
     if (!(await fetch(`${url}/readyz`, { signal })).ok) return false;
     const status = parseObject(await (await fetch(`${url}/v1/status`, { signal })).text());
-    // A new cluster starts at feature level 1. The name excludes another test's node on the port.
+    // The feature level can rise after a node is ready. The name excludes another test's node on the port.
     return readObjects(status, "members").some((m) => m.id === name && m.feature_level === status.feature_level);
   };
   while (child.exitCode === null && child.signalCode === null && !signal.aborted) {

@@ -91,7 +91,7 @@ timedTest("any thrown value is rethrown, and reported as at most 1,024 bytes of 
   }
 });
 
-timedTest("without the release route, the lease is left to expire", async () => {
+timedTest("if the release is rejected, the lease is left to expire", async () => {
   const { once, names } = fakeInbox({ release: problem(501, "UNKNOWN_COMMAND", "not_applied") });
   await assert.rejects(once(throwing(new Error("x")), { idempotencyWindowMs: 9 }), { message: "x" });
   assert.deepEqual(names(), ["begin", "release"]);
@@ -517,10 +517,10 @@ timedTest("a declined result commits the staged transaction", async () => {
   assert.equal(calls.at(-1)[1].txn.then.length, 1);
 });
 
-timedTest("maybeSent errs on the safe side if the cluster does not track it", async () => {
+timedTest("only the cluster decides whether an earlier attempt may have sent", async () => {
   for (const [fields, expected] of [
-    [{ attempts: 2 }, true],
-    [{ attempts: 2, failures: 1 }, false],
+    [{ attempts: 2, maybe_sent: true }, true],
+    [{ attempts: 2 }, false],
   ]) {
     const { once } = fakeInbox({ begin: grant(fields) });
     assert.equal(await once((attempt) => attempt.maybeSent, { idempotencyWindowMs: 3_600_000 }), expected);

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { failure, fakeClient, inTurn, json, problem } from "./fake.mjs";
+import { fakeClient, inTurn, json } from "./fake.mjs";
 
 const applied = (number) => json({ succeeded: true, revision: 7, ops: [{ number, deleted: 0, length: 0 }] });
 
@@ -39,27 +39,6 @@ test("invalid TTL and listing options are not sent", async () => {
     await assert.rejects(call, { name: "InvalidArgumentError", outcome: "not_applied", message });
   }
   assert.deepEqual(requests, []);
-});
-
-test("only the rejection of an older node gets the remedy", async () => {
-  for (const [detail, code] of [
-    ['then[0].put has an unknown field "keep_ttl"', "UNKNOWN_COMMAND"],
-    ["then_ops[0] is of an unknown kind", "UNKNOWN_COMMAND"],
-    ['then[0].put has an unknown field "other"; valid fields: keep_ttl', "INVALID_ARGUMENT"],
-  ]) {
-    const { client } = fakeClient(problem(400, "INVALID_ARGUMENT", "refused", { detail }));
-    const error = await failure(client.put("k", "v", { keepTtl: true }));
-    assert.deepEqual([error.code, error.outcome], [code, "refused"]);
-    assert.equal(error.message.includes("upgrade all nodes"), code === "UNKNOWN_COMMAND");
-  }
-});
-
-test("the remedy for an unknown operation names no operation or level", async () => {
-  const detail = "then_ops[0] is of an unknown kind";
-  const { client } = fakeClient(problem(400, "INVALID_ARGUMENT", "refused", { detail }));
-  const error = await failure(client.txn({ then: [{ delete: { key: "k" } }] }));
-  const remedy = "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level";
-  assert.equal(error.message, `UNKNOWN_COMMAND: ${remedy}`);
 });
 
 test("a reverse listing fetches growing pages as needed", async () => {

@@ -90,12 +90,6 @@ timedTest("the timeout bounds only the start of a watch", async (clock) => {
   assert.equal((await take(1, client.watch({ key: "k" })))[0].revision, 2n);
 });
 
-timedTest("a watch reports nodes without watches", async () => {
-  const { client, requests } = scripted(rejection(404, "NO_SUCH_PATH"));
-  assert.match((await failure(take(1, client.watch({ key: "k" })))).message, /does not support watches/);
-  assert.equal(requests.length, 3);
-});
-
 timedTest("watches take no slots, and abort immediately", async (clock) => {
   const { client } = fakeClient((r) => (r.method === "POST" ? Response.json({ value: 1 }) : open(start(1))(r)));
   const cancel = new AbortController();

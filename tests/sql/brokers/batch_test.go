@@ -20,7 +20,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// batchSetting in a connection string makes a worker call RunBatch. Released workers ignore it.
+// batchSetting in a connection string makes a worker call RunBatch.
 const batchSetting = " application_name=batches"
 
 func (s store) withBatches() store {
@@ -59,13 +59,13 @@ func TestBatchesInAMixedRunWithKafka(t *testing.T) {
 	conformance.RunMixed(t, kafkadriver.StartApache(t, 3, kafkadriver.ServerSideGroups), conformance.Subject{Store: s})
 }
 
-// Every second worker that starts is one of 0.5.0.
+// Every second worker that starts is of the last release.
 func TestBatchesInAMixedRunBesideReleasedWorkers(t *testing.T) {
 	slow.FullOnly(t)
 	source := t.TempDir()
-	require.NoError(t, released.Source(t.Context(), released.V050, source))
+	require.NoError(t, released.Source(t.Context(), released.Latest, source))
 	old := filepath.Join(source, "worker")
-	output, err := exec.Command("go", "-C", released.SQLTests(source), "test", "-c", "-o", old, "./brokers").CombinedOutput()
+	output, err := exec.Command("go", "-C", filepath.Join(source, "tests/sql"), "test", "-c", "-o", old, "./brokers").CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	current, err := os.Executable()
 	require.NoError(t, err)

@@ -2,10 +2,8 @@ package brokers
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -15,9 +13,6 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/inboxfile"
-	"github.com/kvonce/kvonce/client/sqlinbox"
-	"github.com/kvonce/kvonce/internal/testkit/doctest"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -149,35 +144,4 @@ func testDeadLettersMove(t *testing.T, m *migration) {
 		require.ErrorIs(t, err, want, key)
 		require.False(t, receipt.Duplicate, key)
 	}
-}
-
-// This is why the guide upgrades the workers first, and the runbook checks before it resends a conflict.
-func TestReleasedWorkerSeesAnImportedKeyAsAConflict(t *testing.T) {
-	slow.Test(t)
-	t.Parallel()
-	ctx, source := t.Context(), t.TempDir()
-	err := released.Source(ctx, released.V050, source)
-	if errors.Is(err, released.ErrNoHistory) {
-		t.Skip(err)
-	}
-	require.NoError(t, err)
-	s := newStore(t, startPostgres(t), "released")
-	inbox, err := sqlinbox.Open(ctx, s.db, sqlinbox.Postgres, "payments")
-	require.NoError(t, err)
-	_, err = inbox.ImportKeys(ctx, []string{"payment-1"}, inboxfile.ImportOptions{})
-	require.NoError(t, err)
-
-	cmd := exec.CommandContext(ctx, "go", "run", "-trimpath", doctest.Path(t, "tests/sql/brokers/testdata/once.go"), s.dsn)
-	cmd.Dir = released.SQLTests(source)
-	out, err := cmd.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	require.Contains(t, string(out), "CONFLICT")
-
-	tx, err := s.db.Begin()
-	require.NoError(t, err)
-	defer tx.Rollback()
-	receipt, err := inbox.Once(ctx, tx, client.Message{Key: "payment-1"},
-		func(context.Context, *sql.Tx, client.Message) ([]byte, error) { return nil, nil })
-	require.NoError(t, err)
-	require.True(t, receipt.Duplicate, "after the upgrade")
 }

@@ -40,7 +40,7 @@ type Settings struct {
 	Destination string
 }
 
-// Attempt is one call of a relay's publisher. A relay of 0.5.0 reports no number and no age.
+// Attempt is one call of a relay's publisher.
 type Attempt struct {
 	sqloutbox.Event
 	Number int

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/kvonce/kvonce/broker/sqlinboxtest/sqlitedriver"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
@@ -26,7 +25,7 @@ const (
 
 // Program is the relay of one language and version. It is built when it is first started.
 type Program struct {
-	Name     string // such as "python" or "python 0.5.0"
+	Name     string // such as "python" or "python 0.10.0"
 	Dialects []sqloutbox.Dialect
 	command  func() (command, error)
 }
@@ -60,11 +59,7 @@ func Programs(dir, version string) (programs []*Program) {
 			return build(b)
 		})})
 	}
-	if version == "" || sqlitedriver.Cgo {
-		add("go", all, builder.buildGo)
-	} else {
-		add("go", all[:2], builder.buildGo) // A release's relay uses the SQLite driver that needs cgo.
-	}
+	add("go", all, builder.buildGo)
 	if os.Getenv(pythonVariable) != "" {
 		add("python", all, builder.buildPython)
 	}
@@ -91,10 +86,7 @@ func newBuilder(dir, version string) (b builder, err error) {
 
 // buildGo uses the test's own flags, so that it shares the compiled packages and the race detector.
 func (b builder) buildGo() (command, error) {
-	binary, features := filepath.Join(b.dir, "relay"), "current.go"
-	if b.released {
-		features = "released.go"
-	}
+	binary := filepath.Join(b.dir, "relay")
 	args := []string{"go", "build", "-o", binary}
 	info, _ := debug.ReadBuildInfo()
 	for _, setting := range info.Settings {
@@ -102,8 +94,8 @@ func (b builder) buildGo() (command, error) {
 			args = append(args, setting.Key+"="+setting.Value)
 		}
 	}
-	args = append(args, filepath.Join(b.testdata, "main.go"), filepath.Join(b.testdata, features))
-	return command{args: []string{binary}}, run(released.SQLTests(b.source), args...)
+	args = append(args, filepath.Join(b.testdata, "main.go"))
+	return command{args: []string{binary}}, run(filepath.Join(b.source, "tests/sql"), args...)
 }
 
 func (b builder) buildPython() (command, error) {

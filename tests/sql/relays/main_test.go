@@ -28,8 +28,6 @@ import (
 )
 
 var (
-	version = flag.String("version", "", "test the relays of this released commit instead of the working tree's")
-
 	programs  []*relayprocess.Program // Go is first.
 	servers   = map[sqloutbox.Dialect]*server{sqloutbox.Postgres: {}, sqloutbox.MySQL: {}}
 	databases atomic.Int64
@@ -42,7 +40,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	dir, err := os.MkdirTemp("", "kvonce-relays-")
 	check(err)
-	programs = relayprocess.Programs(dir, *version)
+	programs = relayprocess.Programs(dir, "")
 	base, release, err := freeport.Reserve()
 	check(err)
 	defer release()

@@ -19,12 +19,12 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// Relays of the working tree and of each release with an outbox take turns, in Go and in each language
+// Relays of the working tree and of the last release take turns, in Go and in each language
 // that the environment enables. Each one takes over from a killed, a frozen and a running relay.
 func TestTransfersWithMixedRelays(t *testing.T) {
 	slow.FullOnly(t)
 	var programs []*relayprocess.Program
-	for _, version := range append(released.Supporting(5), "") {
+	for _, version := range []string{released.Latest, ""} {
 		programs = append(programs, relayprocess.Programs(t.TempDir(), version)...)
 	}
 	for _, dialect := range []sqloutbox.Dialect{sqloutbox.Postgres, sqloutbox.MySQL} {

@@ -99,7 +99,7 @@ class LocalNode:
 
 
 def _has_all_features(status: Json, name: str) -> bool:
-    """A new cluster starts at feature level 1. The name excludes another test's node on the port."""
+    """The feature level can rise after a node is ready. The name excludes another test's node on the port."""
     members = status.get("members", [])
     return any(m["id"] == name and m.get("feature_level") == status.get("feature_level") for m in members)
 

@@ -34,8 +34,8 @@ type Entry = Prepared & { index: number; encoded: string };
 
 const MAX_MESSAGES = 1000;
 /**
- * A node that rejects a request unread, as older ones do, discards at most 256 KiB of it. Beyond that
- * it closes the connection, and the rejection could look like an outage.
+ * A node that rejects a request unread discards at most 256 KiB of it. Beyond that it closes the
+ * connection, and the rejection could look like an outage.
  */
 const MAX_BYTES = 250 << 10;
 

@@ -58,12 +58,6 @@ export class HeldGrant {
     this.#pending = pending;
   }
 
-  /** Below feature level 3 the cluster reports no failures, and any earlier grant may have sent. */
-  get maybeSent(): boolean {
-    const { maybeSent, attempts, failures } = this.#grant;
-    return maybeSent || (attempts > 1 && failures === 0 && !!this.#message.delivery.spanMs);
-  }
-
   isDeclinedBy(error: unknown): boolean {
     return error instanceof Declined && !this.#nesting.isNested(error);
   }
@@ -78,7 +72,7 @@ export class HeldGrant {
     const reason = `crashes exhausted (limit ${this.#policy.maxCrashes}): the message crashes its worker`;
     await this.#reject(reason);
     const details = { code: "UNAVAILABLE", outcome: "not_applied" } as const;
-    if (!this.maybeSent) throw errorFor(`${reason}, but could not be dead-lettered`, details);
+    if (!this.#grant.maybeSent) throw errorFor(`${reason}, but could not be dead-lettered`, details);
     throw errorFor(`${reason}, and may have had a side effect`, { code: "UNCERTAIN", outcome: "unknown" });
   }
 
@@ -100,14 +94,14 @@ export class HeldGrant {
 
   /** Ends the grant after a failure. Throws DEAD if that dead-letters the message. */
   async fail(error: unknown, counts: boolean): Promise<void> {
-    const { fence, failures } = this.#grant;
+    const { fence, failures, maybeSent } = this.#grant;
     const { maxAttempts } = this.#policy;
     const { spanMs } = this.#message.delivery;
     const { notSent, giveUp } = this.#declarations(error);
     const reason = reasonFor(error) || "unspecified error";
     // The cluster counts every failure that has a reason.
     const counted = !isRetryLater(error) && (counts || maxAttempts === 0) ? reason : undefined;
-    const exhausted = counted !== undefined && maxAttempts > 0 && failures + 1 >= maxAttempts && !this.maybeSent;
+    const exhausted = counted !== undefined && maxAttempts > 0 && failures + 1 >= maxAttempts && !maybeSent;
     if (!notSent && spanMs !== undefined) {
       if (spanMs > 0 && !giveUp) await this.#end((limits) => this.#message.release(fence, counted, limits));
       else await this.#end((limits) => this.#message.abandon(fence, false, reason, limits));

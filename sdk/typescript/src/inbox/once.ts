@@ -203,7 +203,7 @@ export class OnceCall {
       idempotencyKey,
       fence: grant.fence,
       count: grant.attempts,
-      maybeSent: held.maybeSent,
+      maybeSent: grant.maybeSent,
       signal: lease.signal,
       check: () => {
         lease.check();

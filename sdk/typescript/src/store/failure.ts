@@ -24,19 +24,14 @@ const UNTRUSTED_CA = /^UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)|SELF_SIGNED/;
 /** What a node, or a proxy written in Go, responds to plain HTTP on a TLS port. */
 const TLS_REQUIRED = /This port requires HTTPS|HTTP request to an HTTPS server/;
 
-/** How an older node, or the older leader of a newer one, rejects what it does not know. */
-const REMEDIES: readonly [RegExp, string][] = [
-  [
-    /(unknown|no) field "(keep_ttl|refresh)"|\] is of an unknown kind/,
-    "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level",
-  ],
-  [/(unknown query|no) parameter "(end|reverse)"/, "the node is too old to list in reverse or with an end; upgrade it"],
-];
+/** How a node, or the older leader of a newer one, rejects an operation that a later version added. */
+const UNKNOWN_OPERATION = /has an unknown field|unknown query parameter|is of an unknown kind/;
+const TOO_OLD = "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level";
 
 function withRemedy(problem: JsonObject): JsonObject {
-  if (problem.code !== "INVALID_ARGUMENT") return problem;
-  const remedy = REMEDIES.find(([rejection]) => rejection.test(String(problem.detail)))?.[1];
-  return remedy ? { ...problem, code: "UNKNOWN_COMMAND", detail: remedy } : problem;
+  const detail = String(problem.detail);
+  if (problem.code !== "INVALID_ARGUMENT" || !UNKNOWN_OPERATION.test(detail)) return problem;
+  return { ...problem, code: "UNKNOWN_COMMAND", detail: `${TOO_OLD} (${detail})` };
 }
 
 /** Classifies a response that is not the expected success. */

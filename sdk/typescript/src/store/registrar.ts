@@ -72,10 +72,7 @@ export class Registrar {
       forget();
       const error = asKvonceError(thrown);
       if (this.#closed.aborted) return undefined;
-      // A node that has the route reports the cause itself.
-      if (error.status !== 404 && error.status !== 405) return withOutcome(error, "not_applied");
-      const message = "sessions need feature level 4; upgrade all nodes, and remove any limit on the level";
-      return new KvonceError(message, { code: "UNKNOWN_COMMAND", outcome: "not_applied", status: error.status });
+      return withOutcome(error, "not_applied");
     }
   }
 }

@@ -61,8 +61,6 @@ export class WatchNodes {
       this.#gone.set(endpoint, failure);
       const graceMs = Math.min(HISTORY_GRACE_MS, this.#limits.timeoutMs / 3);
       this.#graceEnds = Math.min(this.#graceEnds, performance.now() + graceMs);
-    } else if (failure.code === "NO_SUCH_PATH") {
-      failure = { ...failure, message: `${endpoint} does not support watches; upgrade it`, retry: "elsewhere" };
     } else if (failure.retry === "nowhere" && failure.status !== 504) {
       throw this.#failures.rejected(failure);
     }

@@ -3,6 +3,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import io.kvonce.Dialect;
 import io.kvonce.Event;
 import io.kvonce.GiveUp;
+import io.kvonce.OutboxAttempt;
 import io.kvonce.RelayOptions;
 import io.kvonce.SqlOutbox;
 import java.io.BufferedReader;
@@ -26,7 +27,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.atomic.AtomicLong;
 import javax.sql.DataSource;
 
-/** The Java program of package relayprocess. It uses reflection for what 0.5.0 does not have. */
+/** The Java program of package relayprocess. */
 final class RelayProgram {
     private static final Dialect DIALECT = Dialect.valueOf(setting("DIALECT").toUpperCase(Locale.ROOT));
     private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
@@ -34,14 +35,13 @@ final class RelayProgram {
     private static final Map<String, CompletableFuture<String[]>> CALLS = new ConcurrentHashMap<>();
     private static final Queue<Connection> IDLE = new ConcurrentLinkedQueue<>();
 
-    public static void main(String[] args) throws ReflectiveOperationException {
+    public static void main(String[] args) {
         Thread reader = new Thread(RelayProgram::readResponses);
         reader.setDaemon(true);
         reader.start();
         SqlOutbox outbox = SqlOutbox.of(DIALECT, setting("OUTBOX"));
         if (!setting("DESTINATION").isEmpty()) {
-            outbox = (SqlOutbox) SqlOutbox.class.getMethod("withDestination", String.class)
-                    .invoke(outbox, setting("DESTINATION"));
+            outbox = outbox.withDestination(setting("DESTINATION"));
         }
         var options = new RelayOptions(Integer.parseInt(setting("CONCURRENCY")),
                 Duration.ofMillis(Long.parseLong(setting("TIMEOUT_MS"))), RelayOptions.defaults().pollInterval());
@@ -65,15 +65,9 @@ final class RelayProgram {
         }
     }
 
-    private static String numberAndAge() throws ReflectiveOperationException {
-        try {
-            Class<?> type = Class.forName("io.kvonce.OutboxAttempt");
-            Object attempt = type.getMethod("current").invoke(null);
-            Duration age = (Duration) type.getMethod("age").invoke(attempt);
-            return type.getMethod("number").invoke(attempt) + "\t" + age.toMillis();
-        } catch (ClassNotFoundException e) {
-            return "0\t0";
-        }
+    private static String numberAndAge() {
+        OutboxAttempt attempt = OutboxAttempt.current();
+        return attempt.number() + "\t" + attempt.age().toMillis();
     }
 
     private static void readResponses() {

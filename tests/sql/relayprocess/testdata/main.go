@@ -1,4 +1,4 @@
-// Command relay is the Go program of package relayprocess. It is built with current.go or released.go.
+// Command relay is the Go program of package relayprocess.
 package main
 
 import (
@@ -18,6 +18,7 @@ import (
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/kvonce/kvonce/broker/sqlinboxtest/sqlitedriver"
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 )
@@ -30,9 +31,13 @@ var (
 func main() {
 	go readResponses()
 	ctx, dialect := context.Background(), sqloutbox.Dialect(os.Getenv("RELAY_DIALECT"))
-	options := append(declare(os.Getenv("RELAY_DESTINATION")),
+	options := []sqloutbox.Option{
 		sqloutbox.WithConcurrency(must(strconv.Atoi(os.Getenv("RELAY_CONCURRENCY")))),
-		sqloutbox.WithPublishTimeout(must(time.ParseDuration(os.Getenv("RELAY_TIMEOUT_MS")+"ms"))))
+		sqloutbox.WithPublishTimeout(must(time.ParseDuration(os.Getenv("RELAY_TIMEOUT_MS") + "ms"))),
+	}
+	if destination := os.Getenv("RELAY_DESTINATION"); destination != "" {
+		options = append(options, sqloutbox.WithDestination(destination))
+	}
 	outbox := must(sqloutbox.Open(ctx, must(connect(dialect)), dialect, os.Getenv("RELAY_OUTBOX"), options...))
 	fmt.Println("ready")
 	log.Fatal(outbox.Relay(ctx, publish))
@@ -45,14 +50,15 @@ func connect(dialect sqloutbox.Dialect) (*sql.DB, error) {
 	case sqloutbox.MySQL:
 		return sql.Open("mysql", os.ExpandEnv("root@tcp(127.0.0.1:$RELAY_PORT)/$RELAY_DATABASE"))
 	}
-	return sql.Open(sqliteDriver, os.ExpandEnv("$RELAY_DATABASE?_sync=OFF&_busy_timeout=60000"))
+	return sql.Open(sqlitedriver.Name, os.ExpandEnv("$RELAY_DATABASE?_sync=OFF&_busy_timeout=60000"))
 }
 
 func publish(ctx context.Context, e sqloutbox.Event) error {
 	call, result := fmt.Sprint(lastCall.Add(1)), make(chan error, 1)
 	calls.Store(call, result)
-	number, age := attemptOf(ctx)
-	fmt.Printf("%s\t%s\t%s\t%s\t%s\t%d\t%d\n", call, e.Key, e.Topic, e.OrderKey, e.Body, number, age.Milliseconds())
+	attempt := sqloutbox.AttemptOf(ctx)
+	fmt.Printf("%s\t%s\t%s\t%s\t%s\t%d\t%d\n", call, e.Key, e.Topic, e.OrderKey, e.Body,
+		attempt.Number, attempt.Age.Milliseconds())
 	select {
 	case err := <-result:
 		return err

@@ -1,4 +1,4 @@
-// The TypeScript SDK's program of package relayprocess. It also runs with 0.5.0, which has no attempts.
+// The TypeScript SDK's program of package relayprocess.
 
 import { createInterface } from "node:readline";
 
@@ -10,7 +10,7 @@ const calls = new Map();
 let lastCall = 0;
 
 function publish(event, signal) {
-  const { number, ageMs } = kvonce.attemptOf?.(signal) ?? { number: 0, ageMs: 0 };
+  const { number, ageMs } = kvonce.attemptOf(signal);
   const call = String(++lastCall);
   const body = new TextDecoder().decode(event.body);
   const fields = [call, event.key, event.topic, event.orderKey ?? "", body, number, Math.round(ageMs)];

@@ -1,4 +1,4 @@
-"""The Python program of package relayprocess. It also runs with 0.5.0, which has no attempts."""
+"""The Python program of package relayprocess."""
 
 import itertools
 import logging
@@ -39,13 +39,11 @@ def write(*fields: object) -> None:
 
 
 def publish(event: kvonce.OutboxEvent) -> None:
-    number, age = 0, 0.0
-    if hasattr(kvonce, "OutboxAttempt"):
-        attempt = kvonce.OutboxAttempt.current()
-        number, age = attempt.number, attempt.age
+    attempt = kvonce.OutboxAttempt.current()
+    age_ms = round(attempt.age * 1000)
     call = str(next(numbers))
     result = calls[call] = SimpleQueue()
-    write(call, event.key, event.topic, event.order_key or "", event.body.decode(), number, round(age * 1000))
+    write(call, event.key, event.topic, event.order_key or "", event.body.decode(), attempt.number, age_ms)
     verdict, reason = result.get()
     if verdict != "confirm":
         raise kvonce.GiveUp(reason) if verdict == "giveup" else RuntimeError(reason)
@@ -60,12 +58,11 @@ def read_responses() -> None:
 
 logging.basicConfig(level=logging.INFO)
 threading.Thread(target=read_responses, daemon=True).start()
-destination = os.environ["RELAY_DESTINATION"]
 write("ready")
 kvonce.SqlOutbox(DIALECT, os.environ["RELAY_OUTBOX"]).relay(
     connect,
     publish,
     concurrency=int(os.environ["RELAY_CONCURRENCY"]),
     publish_timeout=int(os.environ["RELAY_TIMEOUT_MS"]) / 1000,
-    **({"destination": destination} if destination else {}),
+    destination=os.environ["RELAY_DESTINATION"] or None,
 )

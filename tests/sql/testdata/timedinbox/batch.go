@@ -12,8 +12,6 @@ import (
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
-func init() { modes["batch"], modes["hand"] = runBatch, runByHand }
-
 func runBatch(ctx context.Context, db *sql.DB, s *source) error {
 	inbox, err := open(ctx, db)
 	if err != nil {

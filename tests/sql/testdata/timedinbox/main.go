@@ -1,5 +1,4 @@
-// Command timedinbox applies generated messages to PostgreSQL, and prints their rate. Without batch.go,
-// it also builds with a released version.
+// Command timedinbox applies generated messages to PostgreSQL, and prints their rate.
 package main
 
 import (
@@ -31,7 +30,7 @@ var (
 	count       = flag.Int("messages", 1000, "distinct messages; every tenth delivery is a duplicate")
 	failEvery   = flag.Int("fail", 0, "if positive, one in this many messages fails twice")
 
-	modes    = map[string]func(context.Context, *sql.DB, *source) error{"run": run}
+	modes    = map[string]func(context.Context, *sql.DB, *source) error{"run": run, "batch": runBatch, "hand": runByHand}
 	failures sync.Map
 )
 

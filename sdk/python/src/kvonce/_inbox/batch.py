@@ -17,8 +17,8 @@ from .message import Message, Policy
 from .once import process_request, receipt_of
 
 _MAX_MESSAGES = 1000
-# A node that rejects a request unread, as older ones do, discards at most 256 KiB of it. Beyond that
-# it closes the connection, and the rejection could look like an outage.
+# A node that rejects a request unread discards at most 256 KiB of it. Beyond that it closes the
+# connection, and the rejection could look like an outage.
 _MAX_BYTES = 250 << 10
 
 _Result = Receipt[None] | KvonceError

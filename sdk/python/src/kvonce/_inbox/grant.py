@@ -55,11 +55,9 @@ class Grant:
         self._nesting = Nesting()
         self._renewable = True
         self._slow = False
-        key, attempts = response.get("downstream_key") or message.downstream_key(), response["attempts"]
-        # Below feature level 3 the cluster reports neither field, and any earlier grant may have sent.
-        untracked = attempts > 1 and self._policy.window_ms > 0 and not self._failures
-        maybe_sent = response.get("maybe_sent", untracked)
-        self.attempt = Attempt(key, response["fence"], attempts, maybe_sent, self.lease, self._txn)
+        key = response.get("downstream_key") or message.downstream_key()
+        maybe_sent = response.get("maybe_sent", False)
+        self.attempt = Attempt(key, response["fence"], response["attempts"], maybe_sent, self.lease, self._txn)
 
     def renew(self) -> Flow[float | None]:
         """Try to extend the lease. Return the delay until the next renewal, or None for no more."""
@@ -179,7 +177,6 @@ class Grant:
         counted = {"reason": reason if counts or not (policy.max_attempts or excused) else ""}
         exhausted = counts and 0 < policy.max_attempts <= self._failures + 1 and not self.attempt.maybe_sent
         if not (not_sent or policy.rerunnable):
-            # If the cluster lacks release, the lease must expire: abandon would end the window.
             retry = policy.window_ms and not give_up
             yield from self._end("release", counted) if retry else self._end("abandon", {"reason": reason})
         elif not (give_up or exhausted):

@@ -65,7 +65,6 @@ class Listing:
 
     def next_page(self) -> Flow[list[Entry]]:
         query = f"prefix={escape(self._prefix)}&start={escape(self._start)}&keys_only={int(self._keys_only)}"
-        # Older nodes reject these parameters, even with their default values.
         query += f"&end={escape(self._end)}" if self._end else ""
         query += f"&reverse=1&limit={self._reverse_limit}" if self._reverse else ""
         entries, more = yield from _read(self._cluster, f"/v1/kv?{query}", self._parse, self._timeout)

@@ -29,15 +29,9 @@ _CLASSES_BY_STATUS: dict[int, type[KvonceError]] = {
     403: errors.AuthError,
     503: errors.UnavailableError,
 }
-# How an older node, or the older leader of a newer one, rejects what it does not know.
-_REMEDIES = {
-    re.compile(r'(unknown|no) field "(keep_ttl|refresh)"|\] is of an unknown kind'): (
-        "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level"
-    ),
-    re.compile('(unknown query|no) parameter "(end|reverse)"'): (
-        "the node is too old to list in reverse or with an end; upgrade it"
-    ),
-}
+# How a node, or the older leader of a newer one, rejects an operation that a later version added.
+_UNKNOWN_OPERATION = re.compile("has an unknown field|unknown query parameter|is of an unknown kind")
+_TOO_OLD = "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level"
 
 
 def parse_problem(response: httpx.Response) -> KvonceError:
@@ -51,9 +45,8 @@ def read_problem(fields: Json, status: int) -> KvonceError:
     action: Action = fields["action"] if fields.get("action") in get_args(Action) else "retry"
     delay = fields.get("retry_after_ms")
     detail = str(fields.get("detail") or code)
-    for rejection, remedy in _REMEDIES.items():
-        if code == "INVALID_ARGUMENT" and rejection.search(detail):
-            code, detail = "UNKNOWN_COMMAND", remedy
+    if code == "INVALID_ARGUMENT" and _UNKNOWN_OPERATION.search(detail):
+        code, detail = "UNKNOWN_COMMAND", f"{_TOO_OLD} ({detail})"
     default = errors.OutcomeUnknownError if outcome == "unknown" else _CLASSES_BY_STATUS.get(status)
     error = (_CLASSES.get(code) or default or KvonceError)(
         detail,

@@ -93,9 +93,6 @@ class Registrar:
         try:
             self.current = yield from self.cluster.call(request, max(deadline - time.monotonic(), 0.001))
         except KvonceError as error:
-            if error.status in (404, 405):  # A node that has the route reports the cause itself.
-                message = "sessions need feature level 4; upgrade all nodes, and remove any limit on the level"
-                raise KvonceError(message, "UNKNOWN_COMMAND", "not_applied", status=error.status) from error
             error.outcome = "not_applied"
             raise
 

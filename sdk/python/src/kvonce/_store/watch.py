@@ -182,8 +182,6 @@ class WatchState:
         rotated = problem.status == 401 and self._headers != self._cluster.credentials.headers()
         if problem.code == "HISTORY_GONE":
             self._nodes.note_lost_history(problem)
-        elif problem.code == "NO_SUCH_PATH":
-            self._leave("the node's version does not support watches; upgrade it", problem.code, permanent=True)
         elif problem.status in (503, 504) or rotated:
             self._leave(problem.message, problem.code)
         else:

@@ -11,8 +11,8 @@ import org.jspecify.annotations.Nullable;
 /** One call of {@link Client#processBatch}. */
 final class Batch {
     private static final int MAX_MESSAGES = 1000;
-    // A node that rejects a request unread, as older ones do, discards at most 256 KiB of it. Beyond
-    // that it closes the connection, and the rejection could look like an outage.
+    // A node that rejects a request unread discards at most 256 KiB of it. Beyond that it closes the
+    // connection, and the rejection could look like an outage.
     private static final int MAX_BYTES = 250 << 10;
 
     private final Cluster cluster;

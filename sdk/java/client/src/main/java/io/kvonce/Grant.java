@@ -26,10 +26,8 @@ final class Grant {
         failures = granted.failures();
         lease = new Lease(sentAt, granted.leaseMillis());
         renewal = new Renewal(delivery, granted.fence(), lease);
-        // Below feature level 3 the cluster reports neither field, and any earlier grant may have sent.
-        boolean maybeSent = granted.maybeSent() || granted.attempts() > 1 && options.windowMillis > 0 && failures == 0;
         String key = Delivery.downstreamKey(delivery.consumer, delivery.message.key);
-        attempt = new Attempt(key, granted.fence(), granted.attempts(), maybeSent, lease);
+        attempt = new Attempt(key, granted.fence(), granted.attempts(), granted.maybeSent(), lease);
     }
 
     /** Renews a lease that arrived late. If the handler must not start, it gives the grant back. */
@@ -124,7 +122,7 @@ final class Grant {
                 end("abandon", counted.put("not_sent", true));
             }
         } else if (options.windowMillis > 0 && !giveUp) {
-            end("release", counted); // If the cluster lacks it, the lease must expire: abandon ends the window.
+            end("release", counted);
         } else {
             end("abandon", Json.of("reason", reason));
         }

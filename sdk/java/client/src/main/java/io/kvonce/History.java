@@ -21,12 +21,11 @@ final class History<T> {
     private static final Pattern TLS_REQUIRED =
             Pattern.compile("This port requires HTTPS|HTTP request to an HTTPS server");
     private static final Pattern TLS_REJECTED = Pattern.compile("certificate|unknown_ca|protocol_version|plaintext");
-    /** How an older node, or the older leader of a newer one, rejects what it does not know. */
-    private static final Map<Pattern, String> REMEDIES = Map.of(
-            Pattern.compile("(unknown|no) field \"(keep_ttl|refresh)\"|] is of an unknown kind"),
-            "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level",
-            Pattern.compile("(unknown query|no) parameter \"(end|reverse)\""),
-            "the node is too old to list in reverse; upgrade it");
+    /** How a node, or the older leader of a newer one, rejects an operation that a later version added. */
+    private static final Pattern UNKNOWN_OPERATION =
+            Pattern.compile("has an unknown field|unknown query parameter|is of an unknown kind");
+    private static final String TOO_OLD =
+            "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level";
 
     /** The endpoints that would fail in the same way again. */
     final Set<String> unusable = new HashSet<>();
@@ -169,11 +168,9 @@ final class History<T> {
     static KvonceException readProblem(Json json) {
         String code = json.string("code");
         String detail = Objects.toString(json.get("detail"), code);
-        for (Map.Entry<Pattern, String> remedy : REMEDIES.entrySet()) {
-            if (code.equals("INVALID_ARGUMENT") && remedy.getKey().matcher(detail).find()) {
-                code = "UNKNOWN_COMMAND";
-                detail = remedy.getValue();
-            }
+        if (code.equals("INVALID_ARGUMENT") && UNKNOWN_OPERATION.matcher(detail).find()) {
+            code = "UNKNOWN_COMMAND";
+            detail = TOO_OLD + " (" + detail + ")";
         }
         KvonceException error = new KvonceException(code, named(json.string("outcome"), Outcome.UNKNOWN),
                 named(json.get("action"), Action.RETRY), detail, null);

@@ -80,10 +80,6 @@ final class Registrar {
         try {
             return request.call(cluster, Durations.until(deadline));
         } catch (KvonceException e) {
-            if (e.hasStatus(404, 405)) { // A node that has the route reports the cause itself.
-                String text = "sessions need feature level 4; upgrade all nodes, and remove any limit on the level";
-                throw KvonceException.notApplied("UNKNOWN_COMMAND", text, e).withStatus(e.status);
-            }
             throw e.restate(Outcome.NOT_APPLIED, "");
         }
     }

@@ -70,30 +70,6 @@ class TtlTest {
     }
 
     @Test
-    void addsTheRemedyOnlyForAnOlderNode() {
-        String rejection = "400 {'code':'INVALID_ARGUMENT','outcome':'refused','detail':'%s'}";
-        for (String detail : List.of("has an unknown field \\'keep_ttl\\'", "then_ops[0] is of an unknown kind")) {
-            replies = request -> rejection.formatted(detail);
-            KvonceException error = Checks.failsWith("UNKNOWN_COMMAND", () -> client.putKeepTtl("k", "v"));
-            assertTrue(error.getMessage().contains("upgrade all nodes"), error.getMessage());
-            assertEquals(Outcome.REFUSED, error.outcome());
-        }
-        replies = request -> rejection.formatted("has an unknown field \\'other\\'; valid fields: keep_ttl");
-        Checks.failsWith("INVALID_ARGUMENT", () -> client.putKeepTtl("k", "v"));
-    }
-
-    @Test
-    void namesNoOperationOrLevelInTheRemedyForAnUnknownOperation() {
-        String detail = "then_ops[0] is of an unknown kind";
-        replies = request -> "400 {'code':'INVALID_ARGUMENT','outcome':'refused','detail':'%s'}".formatted(detail);
-        Txn txn = Txn.of(Op.delete("k"));
-        KvonceException error = Checks.failsWith("UNKNOWN_COMMAND", () -> client.txn(txn));
-        assertEquals(
-                "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level",
-                error.detail());
-    }
-
-    @Test
     void listsInReverseWithGrowingPagesAsNeeded() {
         String first = "200 {'next':'/v1/kv?','keys':[" + ENTRY.formatted("c") + "," + ENTRY.formatted("b") + "]}";
         replies = request -> request.contains("&end=b&") ? "200 {'keys':[" + ENTRY.formatted("a") + "]}" : first;

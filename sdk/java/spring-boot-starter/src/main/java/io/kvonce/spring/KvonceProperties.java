@@ -5,7 +5,6 @@ import java.time.temporal.ChronoUnit;
 import java.util.List;
 import org.jspecify.annotations.Nullable;
 import org.springframework.boot.context.properties.ConfigurationProperties;
-import org.springframework.boot.context.properties.bind.ConstructorBinding;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.boot.convert.DurationUnit;
 import org.springframework.util.Assert;
@@ -73,17 +72,10 @@ public record KvonceProperties(@DefaultValue Retry retry, @DefaultValue Sql sql,
     public record Cluster(@DefaultValue List<String> endpoints, @Nullable String token, @Nullable String caFile,
             @DefaultValue("10s") Duration timeout, @Nullable Duration lease, @Nullable String tokenFile) {
         /** Checks the limits. */
-        @ConstructorBinding
         public Cluster {
             Assert.isTrue(token == null || tokenFile == null, "set kvonce.cluster.token or token-file, but not both");
             atLeast("cluster.timeout", timeout, Duration.ofSeconds(1));
             atLeast("cluster.lease", lease, Duration.ofSeconds(1));
-        }
-
-        /** Creates settings without a token file. */
-        public Cluster(List<String> endpoints, @Nullable String token, @Nullable String caFile, Duration timeout,
-                @Nullable Duration lease) {
-            this(endpoints, token, caFile, timeout, lease, null);
         }
 
         /** Omits the token. */

@@ -50,8 +50,6 @@ func (c *Client) fetchStatus(ctx context.Context, endpoint, id string) (*kvoncev
 		return nil, status.Error(codes.Unauthenticated, r.GetAuthenticationError())
 	case r.GetRestricted():
 		return nil, status.Error(codes.PermissionDenied, "the status requires a user with the monitor or operate permission")
-	case id != "" && r.GetNodeId() != id:
-		return nil, status.Errorf(codes.Unavailable, "%s reports the status of other members only after an upgrade", r.GetNodeId())
 	}
 	return r, nil
 }
@@ -77,7 +75,7 @@ func (c *Client) Settings(ctx context.Context) ([]*kvoncev1.SettingInfo, error) 
 // given voter to catch up, and returns [ErrRefused] if it is still behind near the deadline of ctx.
 func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leader, error) {
 	for attempt := 0; ; attempt++ {
-		conn, err := c.dialLeader(ctx, attempt)
+		conn, err := c.dialLeader(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -136,7 +134,7 @@ func (c *Client) RemoveMember(ctx context.Context, id string) error {
 func (c *Client) changeMembers(ctx context.Context, op string, change func(context.Context, kvoncev1.ClusterClient) error) error {
 	sent := false
 	for n := 0; ; n++ {
-		conn, err := c.dialLeader(ctx, n)
+		conn, err := c.dialLeader(ctx)
 		if err != nil {
 			return changeError(ctx, op, err, sent)
 		}
@@ -201,18 +199,13 @@ func (c *Client) findLeader(ctx context.Context) (leaderRoute, error) {
 	})
 }
 
-// dialLeader connects to the leader, or else to the node that named it, which forwards changes. Every
-// second attempt waits longer for the leader, in case it is distant and that node too old to forward.
-func (c *Client) dialLeader(ctx context.Context, attempt int) (*grpc.ClientConn, error) {
+// dialLeader connects to the leader, or else to the node that named it, which forwards changes.
+func (c *Client) dialLeader(ctx context.Context) (*grpc.ClientConn, error) {
 	route, err := c.findLeader(ctx)
 	if err != nil {
 		return nil, err
 	}
-	patience := c.config.timing.redirect
-	if attempt%2 == 1 {
-		patience = queryTimeout
-	}
-	direct, cancel := context.WithTimeout(ctx, patience)
+	direct, cancel := context.WithTimeout(ctx, c.config.timing.redirect)
 	defer cancel()
 	conn, err := c.dialMemberOf(direct, route.address, route.cluster)
 	if err != nil {

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -205,19 +204,3 @@ func WithMonitor(m *Monitor) RunOption { return consume.WithMonitor(m) }
 
 // WithUnlabeled includes unlabeled dead letters in a replay. See [consume.WithUnlabeled].
 func WithUnlabeled() RunOption { return consume.WithUnlabeled() }
-
-// RunStore runs the consumer loop on another store.
-//
-// Deprecated: Use [consume.Run].
-func RunStore(ctx context.Context, s consume.Store, source Source, options ...RunOption) error {
-	return consume.Run(ctx, s, source, options...)
-}
-
-// ReplayStore replays dead letters on another store.
-//
-// Deprecated: Use [consume.Replay].
-func ReplayStore(
-	ctx context.Context, s consume.Store, source DeadLetterSource, options ...RunOption,
-) (ReplayReport, error) {
-	return consume.Replay(ctx, s, source, options...)
-}

@@ -30,8 +30,7 @@ type BatchResult struct {
 // If a message needs a retry, the later items of its entity fail with [ErrNotRun], because the retry
 // would otherwise be stale. Every error needs a retry except [ErrStale], [ErrConflict] and [ErrDead].
 //
-// If the cluster rejects a request as a whole, as it does below feature level 5, ProcessBatch sends
-// those messages singly.
+// If the cluster rejects a request as a whole, ProcessBatch sends those messages singly.
 func (c *Consumer) ProcessBatch(ctx context.Context, items []BatchItem) []BatchResult {
 	results := make([]BatchResult, len(items))
 	b := batch{consumer: c, start: time.Now(), unsettled: map[string]bool{}}

@@ -26,7 +26,7 @@ type overlappingHandles struct {
 func (o overlappingHandles) run(t *testing.T) (spy *batchSpy) {
 	// On one CPU, a yield runs the other handlers, however the operating system schedules threads.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		var c *Consumer
 		c, spy = f.spiedConsumer()
 		defer c.client.shutDown()

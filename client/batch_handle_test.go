@@ -58,7 +58,7 @@ func TestHandleSharesBatchesOnlyAmongManyIndependentCallers(t *testing.T) {
 		{maxSingleHandles, nil, false}, {50, nil, true}, {50, []Option{WithOrdered()}, false},
 		{50, []Option{WithMaxUnresolved(1)}, false}, {50, []Option{WithTracerProvider(noop.NewTracerProvider())}, false},
 	} {
-		atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			c, spy := f.spiedConsumer(test.options...)
 			defer c.client.shutDown()
 			var decisions atomic.Int64
@@ -76,13 +76,13 @@ func TestHandleSharesBatchesOnlyAmongManyIndependentCallers(t *testing.T) {
 			}
 			require.EqualValues(t, test.callers, decisions.Load())
 			require.Equal(t, test.shared, spy.batches.Load() > 0)
-			require.Equal(t, test.shared && f.level3, int(spy.singles.Load()) < test.callers)
+			require.Equal(t, test.shared, int(spy.singles.Load()) < test.callers)
 		})
 	}
 }
 
 func TestHandleDoesNotWaitForEarlierBatches(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.store("registered", "")
 		b := sharedBatch{consumer: f.Consumer("c")}
 		b.consumer.combiner.inFlight = 1000
@@ -98,7 +98,7 @@ func TestRejectedMessageFailsNoOtherCallOfItsBatch(t *testing.T) {
 		ErrKeyTooLong: OpPut(strings.Repeat("k", 5000), nil),
 		ErrTooLarge:   OpPut("large", make([]byte, 3<<20)),
 	} {
-		atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			b := shareBatch(f.Consumer("c"))
 			first, bad, last := b.handle(t.Context(), "first"), b.handle(t.Context(), "bad", op), b.handle(t.Context(), "last")
 			b.Wait()
@@ -113,7 +113,7 @@ func TestRejectedMessageFailsNoOtherCallOfItsBatch(t *testing.T) {
 
 func TestCallThatLeavesAnUnsentBatchIsNeverApplied(t *testing.T) {
 	for _, leaving := range []string{"a", "b", "abc"} {
-		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			f.stopServing()
 			b, results := shareBatch(f.Consumer("c")), map[string]*handled{}
 			for _, key := range []string{"a", "b", "c"} {
@@ -146,7 +146,7 @@ func TestCallThatLeavesAnUnsentBatchIsNeverApplied(t *testing.T) {
 }
 
 func TestCallThatLeavesASentBatchDoesNotMakeTheOthersDuplicates(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
 		defer c.client.shutDown()
 		spy.edit.Store(new(func(*kvoncev1.Response) { time.Sleep(2 * grace.Period) }))
@@ -163,7 +163,7 @@ func TestCallThatLeavesASentBatchDoesNotMakeTheOthersDuplicates(t *testing.T) {
 }
 
 func TestSharedBatchWithALostResponseIsNeverReportedAsNotApplied(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
 		defer c.client.shutDown()
 		spy.edit.Store(new(func(r *kvoncev1.Response) {
@@ -182,7 +182,7 @@ func TestSharedBatchWithALostResponseIsNeverReportedAsNotApplied(t *testing.T) {
 }
 
 func TestCloseFailsTheCallsOfAnOpenBatch(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.connect()
 		b := shareBatch(c.Consumer("c"))
 		results := []*handled{b.handle(t.Context(), "a"), b.handle(t.Context(), "b")}
@@ -195,8 +195,8 @@ func TestCloseFailsTheCallsOfAnOpenBatch(t *testing.T) {
 	})
 }
 
-func TestHandleKeepsTheOrderOfAnEntityWhenBatchesAreRejected(t *testing.T) {
-	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
+func TestHandleKeepsTheOrderOfAnEntity(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.stopServing()
 		b := shareBatch(f.Consumer("c"))
 		for _, item := range f.counting(40) {
@@ -210,7 +210,7 @@ func TestHandleKeepsTheOrderOfAnEntityWhenBatchesAreRejected(t *testing.T) {
 }
 
 func TestHandleSuspendsBatchesWhoseResponsesDoNotFit(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
 		defer c.client.shutDown()
 		f.store("large", strings.Repeat("x", 200<<10))
@@ -227,7 +227,7 @@ func TestHandleSuspendsBatchesWhoseResponsesDoNotFit(t *testing.T) {
 }
 
 func TestHandleLeavesABacklogToTheRequestWindow(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
 		defer c.client.shutDown()
 		b := shareBatch(c)
@@ -240,7 +240,7 @@ func TestHandleLeavesABacklogToTheRequestWindow(t *testing.T) {
 }
 
 func TestCallThatGaveUpIsNotMovedToANewRegistration(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer(WithTTL(5 * time.Second))
 		defer c.client.shutDown()
 		spy.dropFirst = true

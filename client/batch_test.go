@@ -88,7 +88,7 @@ func requireErrors(t *testing.T, results []BatchResult, want ...error) {
 }
 
 func TestProcessBatchFailsMessagesSeparatelyAndKeepsEntityOrder(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		large := make([]byte, 600<<10)
 		for want, spoil := range map[error]func([]BatchItem){
 			ErrCompareFailed: func(b []BatchItem) { b[2].Txn.If(ModRevision("absent").Equals(1)) },
@@ -115,7 +115,7 @@ func TestProcessBatchFailsMessagesSeparatelyAndKeepsEntityOrder(t *testing.T) {
 }
 
 func TestProcessBatchSplitsAndResendsWhatHadNoSpace(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
 		defer c.client.shutDown()
 		f.set("client_answer_bytes", 64<<10)
@@ -133,7 +133,7 @@ func TestProcessBatchSplitsAndResendsWhatHadNoSpace(t *testing.T) {
 
 func TestProcessBatchNeverReportsACommittedMessageAsNotApplied(t *testing.T) {
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_ANSWER_GONE, kvoncev1.Code_SEQUENCE_REUSED} { // resent together, and singly
-		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			c, spy := f.spiedConsumer()
 			defer c.client.shutDown()
 			spy.edit.Store(new(func(r *kvoncev1.Response) {
@@ -152,7 +152,7 @@ func TestProcessBatchNeverReportsACommittedMessageAsNotApplied(t *testing.T) {
 }
 
 func TestDeniedMessageDoesNotStallItsBatchAfterALostAttempt(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.enableAuthentication()
 		defer f.shutDown()
 		f.changeAccess(&kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_SetRole{SetRole: &kvoncev1.Role{Name: "worker",
@@ -171,7 +171,7 @@ func TestDeniedMessageDoesNotStallItsBatchAfterALostAttempt(t *testing.T) {
 }
 
 func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
 		defer c.client.shutDown()
 		var calls atomic.Int64
@@ -185,7 +185,7 @@ func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 			require.EqualValues(t, 100*round, calls.Load())
 			require.Equal(t, fmt.Sprint(100*round), f.value("count"))
 		}
-		require.Equal(t, f.level3, spy.singles.Load() < calls.Load())
+		require.Less(t, spy.singles.Load(), calls.Load())
 	})
 }
 
@@ -199,7 +199,7 @@ func gatherMessages(b *combiner, messages int) (g *group, waited time.Duration) 
 }
 
 func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		b := f.Consumer("c").forRun().combiner
 		first, waited := gatherMessages(b, 3)
 		require.Zero(t, waited, "an idle consumer")
@@ -214,7 +214,7 @@ func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
 }
 
 func TestCombinerDoesNotWaitForADistantCluster(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		b := f.Consumer("c").forRun().combiner
 		gatherMessages(b, 10) // stays in flight
 		for _, step := range []struct{ roundTrip, wantWait time.Duration }{
@@ -232,7 +232,7 @@ func TestCombinerDoesNotWaitForADistantCluster(t *testing.T) {
 }
 
 func TestFailedRequestDoesNotMakeADistantClusterLookNear(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		b := f.Consumer("c").forRun().combiner
 		gatherMessages(b, 10) // stays in flight
 		g, _ := gatherMessages(b, 1)
@@ -249,7 +249,7 @@ func TestFailedRequestDoesNotMakeADistantClusterLookNear(t *testing.T) {
 }
 
 func TestProcessBatchContinuesInBatchesAfterAnOversizedResponse(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
 		defer c.client.shutDown()
 		f.set("client_answer_bytes", 64<<10)
@@ -261,7 +261,7 @@ func TestProcessBatchContinuesInBatchesAfterAnOversizedResponse(t *testing.T) {
 }
 
 func TestProcessBatchDoesNotResendItsTailForEachMessageThatFits(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
 		defer c.client.shutDown()
 		f.set("client_answer_bytes", 64<<10)
@@ -276,7 +276,7 @@ func TestProcessBatchDoesNotResendItsTailForEachMessageThatFits(t *testing.T) {
 }
 
 func TestProcessBatchAttachesPayloadsConcurrently(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, items := f.Consumer("c"), f.counting(200)
 		c.ProcessBatch(t.Context(), items)
 		for i := range items {
@@ -297,7 +297,7 @@ func TestBatchesFinishOnASlowLink(t *testing.T) {
 	}{
 		{1, 8 * time.Microsecond, 20 * time.Second}, {8, 8 * time.Microsecond, time.Minute}, {1, 25 * time.Microsecond, 2 * time.Minute},
 	} {
-		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			items := f.counting(240)
 			for i := range items {
 				items[i].Message.Entity, items[i].Message.Sequence = "", 0
@@ -317,7 +317,7 @@ func TestBatchesFinishOnASlowLink(t *testing.T) {
 }
 
 func TestLargeResponsesArriveOnASlowLink(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.store("large", strings.Repeat("x", 900<<10))
 		items := f.counting(3)
 		for _, item := range items {
@@ -334,7 +334,7 @@ func TestLargeResponsesArriveOnASlowLink(t *testing.T) {
 }
 
 func TestLargeBatchResponseArrivesOnASlowLink(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
 		defer c.client.shutDown()
 		f.store("large", strings.Repeat("x", 80<<10)) // three values fit into one response

@@ -16,8 +16,7 @@ const bulkWindow = 32
 // BulkOptions configures a bulk operation, such as [Inbox.RetryAll].
 //
 // A bulk operation is a series of independent verdicts, each conditional on the version that it has
-// read. Below feature level 4 there are no versions, so a verdict also applies to an item that has
-// changed since the read; see [BulkSummary.Unconditional].
+// read.
 //
 // The operation ends at the first error that is not a reason to skip an item, such as a full quota.
 // If its context is cancelled, it waits briefly for the calls in flight. In both cases it returns
@@ -69,8 +68,6 @@ const (
 type BulkSummary struct {
 	// Applied counts the verdicts that were applied, or that a dry run would apply.
 	Applied uint64
-	// Unconditional counts those among them that had no version, below feature level 4.
-	Unconditional uint64
 	// Skipped counts the skipped items by reason.
 	Skipped map[BulkSkip]uint64
 	// Failed counts the items whose call ended the operation, or was cancelled.
@@ -85,9 +82,6 @@ func (s *BulkSummary) add(item *BulkItem) {
 		s.Failed++
 	default:
 		s.Applied++
-		if item.Version == "" {
-			s.Unconditional++
-		}
 	}
 }
 
@@ -147,10 +141,7 @@ func (o BulkOptions) decide(x Inbox, item BulkItem, verdict func(Inbox) (Meta, e
 	if item.Skipped != "" || item.Err != nil || o.DryRun {
 		return item
 	}
-	if item.Version != "" {
-		x = x.IfVersion(item.Version)
-	}
-	_, err := verdict(x)
+	_, err := verdict(x.IfVersion(item.Version))
 	return item.withError(err)
 }
 
@@ -173,7 +164,7 @@ func (item BulkItem) withError(err error) BulkItem {
 type MessageRef struct {
 	Key string
 	// Version, if set, is the version that the item must still have. It also selects one of several
-	// dead letters with the same key. It requires feature level 4.
+	// dead letters with the same key.
 	Version string
 }
 
@@ -181,11 +172,7 @@ type MessageRef struct {
 // item that is already done has a new version, but is reported as done, so that a repeated
 // operation reports no changes of its own.
 func (item BulkItem) expect(version string) BulkItem {
-	switch {
-	case version == "" || item.Skipped == BulkAlreadyDone:
-	case item.Version == "":
-		item.Skipped, item.Err = "", invalidField("verdict", "a version is given, but versions require feature level 4")
-	case item.Version != version:
+	if version != "" && version != item.Version && item.Skipped != BulkAlreadyDone {
 		item.Skipped = BulkChanged
 	}
 	return item

@@ -19,7 +19,7 @@ func (f *inboxFixture) rejectAll(c *Consumer, keys ...string) {
 }
 
 func TestBulkRetryLeavesMessageWhoseConflictWasRedriven(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments")
 		f.rejectAll(c, "m")
 		rejected := f.lettersOf(c.name, "m")[0]
@@ -43,7 +43,7 @@ func TestBulkRetryLeavesMessageWhoseConflictWasRedriven(t *testing.T) {
 }
 
 func TestBulkResolveOverridesWorkersRejectionOnlyIfStopped(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments", WithLease(shortLease))
 		resolve := func() BulkSummary {
 			s, err := x.ResolveKeysDead(ctx, c.name, []MessageRef{{Key: payment.Key}}, "refunded", BulkOptions{})
@@ -62,7 +62,7 @@ func TestBulkResolveOverridesWorkersRejectionOnlyIfStopped(t *testing.T) {
 }
 
 func TestIncidentCallsRequireTheOperatePermission(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx := t.Context()
 		f.rejectAll(f.Consumer("payments"), "a", "b")
 		f.enableAuthentication()

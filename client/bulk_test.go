@@ -75,7 +75,6 @@ func TestBulkVerdictsAreConditionalAndReportSkips(t *testing.T) {
 	letters[2].RedrivenAs = []byte("new")
 	letters[3].ReplacedBy = []byte{1}
 	letters[4].Reason, letters[4].NeverSent = kvoncev1.DeadLetter_RESOLVED, true
-	letters[8].Version = "" // as below feature level 4
 	b := newBulkCluster(t, letters...)
 	b.codes = map[string]kvoncev1.Code{"005": kvoncev1.Code_VERSION_CHANGED, "006": kvoncev1.Code_MESSAGE_NOT_FOUND, "007": kvoncev1.Code_KEY_TAKEN}
 	x := b.open().Inbox()
@@ -84,7 +83,7 @@ func TestBulkVerdictsAreConditionalAndReportSkips(t *testing.T) {
 
 	s, err := x.DiscardAll(testCtx(t), "payments", InboxFilter{}, o)
 	require.NoError(t, err)
-	require.Equal(t, BulkSummary{Applied: 6, Unconditional: 1,
+	require.Equal(t, BulkSummary{Applied: 6,
 		Skipped: map[BulkSkip]uint64{BulkRetried: 1, BulkRedriven: 1, BulkReplaced: 1}}, s)
 	skips = nil
 	_, err = x.RetryAll(testCtx(t), "payments", InboxFilter{Reason: "resolved"}, o)
@@ -96,8 +95,8 @@ func TestBulkVerdictsAreConditionalAndReportSkips(t *testing.T) {
 	s, err = x.RetryAll(testCtx(t), "payments", InboxFilter{}, o)
 	require.NoError(t, err)
 	require.Equal(t, []BulkSkip{"", BulkAlreadyDone, BulkRedriven, BulkReplaced, BulkNotRejected, BulkChanged, BulkNotFound, BulkRefused, ""}, skips)
-	require.Equal(t, []uint64{2, 1}, []uint64{s.Applied, s.Unconditional})
-	require.Equal(t, map[string]string{"000": "v-000", "005": "v-005", "006": "v-006", "007": "v-007", "008": ""}, b.verdicts())
+	require.EqualValues(t, 2, s.Applied)
+	require.Equal(t, map[string]string{"000": "v-000", "005": "v-005", "006": "v-006", "007": "v-007", "008": "v-008"}, b.verdicts())
 }
 
 func TestBulkOperationLeavesLettersThatArriveLater(t *testing.T) {
@@ -147,14 +146,13 @@ func TestBulkOperationEndsAtFullQuota(t *testing.T) {
 }
 
 func TestNamedVerdictNeverDropsItsCondition(t *testing.T) {
-	unversioned := rejectedLetter("a")
-	unversioned.Version = ""
-	b := newBulkCluster(t, unversioned)
+	b := newBulkCluster(t, rejectedLetter("a"))
 	x := b.open().Inbox()
-	for _, keys := range [][]MessageRef{{{Key: "a", Version: "v1"}}, {{Key: "a"}, {Key: ""}}} {
-		_, err := x.DiscardKeys(testCtx(t), "payments", keys, BulkOptions{})
-		require.ErrorIs(t, err, ErrInvalid)
-	}
+	s, err := x.DiscardKeys(testCtx(t), "payments", []MessageRef{{Key: "a", Version: "other"}}, BulkOptions{})
+	require.NoError(t, err)
+	require.Equal(t, BulkSummary{Skipped: map[BulkSkip]uint64{BulkChanged: 1}}, s)
+	_, err = x.DiscardKeys(testCtx(t), "payments", []MessageRef{{Key: "a"}, {Key: ""}}, BulkOptions{})
+	require.ErrorIs(t, err, ErrInvalid)
 	require.Empty(t, b.verdicts())
 }
 

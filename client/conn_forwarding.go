@@ -23,8 +23,7 @@ func (e *engine) startForwarding(s *stream, leader *kvoncev1.Leader) {
 
 // worthTrying reports whether calls should wait for a connection to the leader's address, which may
 // be empty. If the stream's node forwards, an address that has never worked is left to
-// leaderSearch, unless the node keeps failing, as it does if the leader is too old to accept
-// forwarded requests.
+// leaderSearch, unless the node keeps failing.
 func (e *engine) worthTrying(s *stream, addr string, now time.Time) bool {
 	if addr == "" || e.endpoints.inCooldown(addr, now) {
 		return false

@@ -143,7 +143,6 @@ func TestMemberStatusThroughAnotherNode(t *testing.T) {
 	})
 }
 
-// An older node ignores the flag, so the client must keep looking for the leader.
 func TestNodeWithoutForwardingIsNotAskedToForward(t *testing.T) {
 	f := newFakeCluster(t, 2)
 	f.setLeader("n2")

@@ -146,9 +146,6 @@ func checkWelcome(hello *kvoncev1.Hello, welcome *kvoncev1.Welcome) error {
 	actual := welcome.GetIncarnation()
 	clustersDiffer := len(expected) > 0 && len(actual) > 0 && !bytes.Equal(expected, actual)
 	switch {
-	// A restored 0.2.0 node claims to replace the old cluster even without a quorum.
-	case welcome.GetSuccession() != nil && welcome.GetLeader() == nil:
-		return errors.New("the node belongs to a restored cluster that has no leader")
 	case welcome.GetSuccession() != nil:
 		return &successorError{welcome}
 	case welcome.GetCode() == kvoncev1.Code_WRONG_CLUSTER || clustersDiffer:

@@ -47,7 +47,7 @@ type Consumer struct {
 	grace    *grace.Shared // nil except in Run
 
 	privateKeys   bool // set by WithPrivateKeys
-	sequenceUnset bool // set only in a task's own copy; see task.declareUnsetSequence
+	sequenceUnset bool // set only in a task's own copy; see newTask
 
 	warnOfUnorderedGet, warnOfUnguardedPut func() // each logs at most once
 }

@@ -59,8 +59,7 @@ func WithExternal(window time.Duration) ConsumerOption {
 //
 // Crashes, shutdowns, cluster outages and reruns caused by a [Work.Get] conflict do not count as
 // failures. If a message may have had an external side effect, the limit does not apply until its
-// idempotency window closes. Below feature level 3, the cluster does not count failures: Run counts
-// them in memory, and Handle counts the grants of earlier deliveries.
+// idempotency window closes.
 func WithMaxAttempts(n int) ConsumerOption {
 	return func(c *Consumer) {
 		if n < 0 {

@@ -9,7 +9,7 @@ import (
 )
 
 func TestStaleMessagesCauseFewWarnings(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.Consumer("c")
 		for i := range uint64(13) {
 			m := Message{Key: fmt.Sprint(i), Entity: "alice", Sequence: 20 - i}

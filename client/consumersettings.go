@@ -19,7 +19,7 @@ type Spans struct {
 	ResultRetention time.Duration
 	// RedeliveryHorizon is the queue's maximum redelivery delay. Retention and EntityRetention must
 	// exceed it. A value of 0 keeps any previously declared horizon; use [Inbox.ResetConsumer] to
-	// clear it. Below feature level 3, repeat the horizon in every declaration.
+	// clear it.
 	RedeliveryHorizon time.Duration
 	// EntityRetention is how long an entity's last sequence number is stored. 0 means the same as
 	// Retention, but keeps a longer period that was declared separately.
@@ -41,8 +41,6 @@ type ConsumerSettings struct {
 
 // ConsumerCounts holds the totals of one consumer.
 type ConsumerCounts struct {
-	// Known is false if the node runs version 0.2.0 or older, which reports no counts.
-	Known bool
 	// Records and Bytes are the usage of the consumer's quotas.
 	Records, Bytes uint64
 	// InProgress, Released and Uncertain count the unfinished messages by state.
@@ -52,8 +50,6 @@ type ConsumerCounts struct {
 
 // DeclareConsumer sets the retention periods of a consumer, with immediate effect on existing
 // records. It returns [ErrInvalid] if a message could be redelivered after its record expires.
-//
-// Below feature level 6, an omitted period takes its default even if that is shorter, which is logged.
 func (x Inbox) DeclareConsumer(ctx context.Context, name string, s Spans) (Meta, error) {
 	retention, err1 := milliseconds("Retention", s.Retention)
 	result, err2 := milliseconds("ResultRetention", s.ResultRetention)
@@ -62,28 +58,7 @@ func (x Inbox) DeclareConsumer(ctx context.Context, name string, s Spans) (Meta,
 	if err := cmp.Or(err1, err2, err3, err4); err != nil {
 		return Meta{}, invalidField("set consumer", err.Error())
 	}
-	if retention == 0 || entity == 0 {
-		// The warning is best effort, because the caller may lack the permission to read.
-		if v, _ := x.consumerView(ctx, name, nil); len(v.GetConsumers()) > 0 && v.GetFeatureLevel() < keptRetentionLevel {
-			defer x.warnIfShortened(ctx, consumerSettingsOf(v.GetConsumers()[0], 0), s)
-		}
-	}
 	return x.setConsumer(ctx, name, &kvoncev1.Spans{RetentionMs: retention, ResultRetentionMs: result, RedeliveryHorizonMs: horizon, EntityRetentionMs: entity})
-}
-
-// keptRetentionLevel is the feature level from which an omitted period never shortens deduplication.
-const keptRetentionLevel = 6
-
-// warnIfShortened logs a warning if a declaration has shortened a period that it omitted.
-func (x Inbox) warnIfShortened(ctx context.Context, old ConsumerSettings, declared Spans) {
-	now, err := x.Consumer(ctx, old.Name)
-	keys := declared.Retention == 0 && now.Retention < old.Retention
-	entities := declared.EntityRetention == 0 && old.EntityRetention != old.Retention &&
-		now.EntityRetention < old.EntityRetention
-	if err == nil && (keys || entities) {
-		x.client.config.log.Warn("an omitted period shortened the retention; below feature level 6, declare every period",
-			"consumer", old.Name, "retention", now.Retention, "entity_retention", now.EntityRetention)
-	}
 }
 
 // ResetConsumer restores the cluster's default retention periods for a consumer.
@@ -99,20 +74,15 @@ func (x Inbox) setConsumer(ctx context.Context, name string, s *kvoncev1.Spans) 
 // Consumer returns a consumer's settings. It returns [ErrNotFound] if the consumer has no
 // declaration and no messages; such a consumer uses the cluster's defaults.
 func (x Inbox) Consumer(ctx context.Context, name string, options ...ReadOption) (ConsumerSettings, error) {
-	view, err := x.consumerView(ctx, name, options)
+	r, err := x.query(ctx, "consumer", options, consumersQuery(name, &kvoncev1.ListConsumers{Only: true}))
 	if err != nil {
 		return ConsumerSettings{}, err
 	}
-	found := view.GetConsumers()
+	found := r.GetRead().GetInbox().GetConsumers()
 	if len(found) == 0 {
 		return ConsumerSettings{}, notFound("consumer", "consumer not found")
 	}
 	return consumerSettingsOf(found[0], 0), nil
-}
-
-func (x Inbox) consumerView(ctx context.Context, name string, options []ReadOption) (*kvoncev1.InboxView, error) {
-	r, err := x.query(ctx, "consumer", options, consumersQuery(name, &kvoncev1.ListConsumers{Only: true}))
-	return r.GetRead().GetInbox(), err
 }
 
 // Consumers iterates over the consumers in name order. It reads in pages and stops after an error.
@@ -131,7 +101,7 @@ func consumersQuery(name string, filter *kvoncev1.ListConsumers) *kvoncev1.Inbox
 
 func consumerSettingsOf(c *kvoncev1.Consumer, _ uint64) ConsumerSettings {
 	s, n := c.GetSpans(), c.GetCounts()
-	counts := ConsumerCounts{Known: n != nil, Records: n.GetRecords(), Bytes: n.GetBytes(), InProgress: n.GetInProgress(),
+	counts := ConsumerCounts{Records: n.GetRecords(), Bytes: n.GetBytes(), InProgress: n.GetInProgress(),
 		Released: n.GetReleased(), Uncertain: n.GetUncertain(), Stopped: n.GetStopped(), DeadLetters: n.GetDeadLetters()}
 	return ConsumerSettings{Name: string(c.GetName()), Declared: c.GetDeclared(), Paused: c.GetPaused(), Counts: counts, Spans: Spans{
 		Retention: between(0, s.GetRetentionMs()), ResultRetention: between(0, s.GetResultRetentionMs()),

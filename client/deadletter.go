@@ -34,8 +34,7 @@ type DeadLetter struct {
 	// Retried reports that [Inbox.Retry] has allowed the message to run again, and that the message
 	// has not completed yet.
 	Retried bool
-	// DownstreamKey is the idempotency key for the message's external side effects. It is empty if
-	// the node runs version 0.3.0 or older.
+	// DownstreamKey is the idempotency key for the message's external side effects.
 	DownstreamKey string
 	// ReplacedBy is the fingerprint that [Inbox.RetryCorrected] admitted in place of this message.
 	// If it is set, the dead letter cannot be retried or redriven.
@@ -43,7 +42,7 @@ type DeadLetter struct {
 	// NeverSent reports that an operator stopped and rejected a message that cannot have had a side
 	// effect. Unlike other resolved messages, it can be retried.
 	NeverSent bool
-	// Version is the argument for [Inbox.IfVersion]. It is empty below feature level 4.
+	// Version is the argument for [Inbox.IfVersion].
 	Version string
 }
 
@@ -61,8 +60,7 @@ func (x Inbox) DeadLettersOf(ctx context.Context, consumer, key string, options 
 func (x Inbox) deadLetters(ctx context.Context, consumer string, filter *kvoncev1.ListDeadLetters, options []ReadOption) iter.Seq2[DeadLetter, error] {
 	return listing[*kvoncev1.DeadLetter, DeadLetter]{
 		op: "dead letters", elements: (*kvoncev1.InboxView).GetDeadLetters,
-		convert:  func(d *kvoncev1.DeadLetter, now uint64) DeadLetter { return deadLetterOf(consumer, d, now) },
-		filtered: filter.GetFilter() != nil,
+		convert: func(d *kvoncev1.DeadLetter, now uint64) DeadLetter { return deadLetterOf(consumer, d, now) },
 		cursor: func(c *kvoncev1.InboxCursor) *kvoncev1.DeadLetter {
 			return &kvoncev1.DeadLetter{MessageKey: c.GetMessageKey(), Fingerprint: c.GetFingerprint()}
 		},
@@ -113,15 +111,14 @@ func (x Inbox) Redrive(ctx context.Context, d DeadLetter, newKey, requestKey str
 	}
 	resp, failure := x.client.Consumer(d.Consumer).submit(ctx, newCommand(kindWrite, cmd))
 	if failure != nil {
-		return Redriven{}, explainUnknownCall(failure, levelOfCall(m))
+		return Redriven{}, failure
 	}
 	return Redriven{metaOf(resp.node, resp.response), resp.result().GetPayload(), resp.result().GetPayloadBytes()}, nil
 }
 
 // Retry allows a rejected message to run again under its original key, and resets its failure
 // count. It does not deliver the message: the broker must redeliver it. The dead letter remains
-// until the message completes, and cannot be redriven in the meantime. Retry is idempotent and
-// requires feature level 3.
+// until the message completes, and cannot be redriven in the meantime. Retry is idempotent.
 //
 // It returns [ErrRefused] if the dead letter was redriven or replaced, if its reason is not
 // "rejected" and NeverSent is false, or if another dead letter of its key was redriven. It returns
@@ -135,7 +132,7 @@ func (x Inbox) Retry(ctx context.Context, d DeadLetter) (Meta, error) {
 // RetryCorrected is like [Inbox.Retry], but admits a corrected body with the given fingerprint in
 // place of the rejected one, which can then never be retried or redriven. If the corrected body has
 // already been delivered, its fingerprint is that of the key's "key_conflict" dead letter, which is
-// deleted when the message completes. RetryCorrected is idempotent and requires feature level 4.
+// deleted when the message completes. RetryCorrected is idempotent.
 func (x Inbox) RetryCorrected(ctx context.Context, d DeadLetter, fingerprint []byte) (Meta, error) {
 	m := d.call()
 	m.Kind = &kvoncev1.InboxCall_RetryCorrected{

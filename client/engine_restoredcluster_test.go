@@ -166,24 +166,3 @@ func TestPartlyAbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 		require.Empty(t, f.registry.view().effects)
 	})
 }
-
-// A single restored 0.2.0 node claims to replace the cluster, even though it will never have a
-// quorum.
-func TestClientIgnoresARestoredClusterWithoutALeader(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		f := newFakeCluster(t, 1)
-		c := f.open()
-		require.NoError(t, c.put(testCtx(t), "before"))
-		f.mu.Lock()
-		f.leader = ""
-		f.mu.Unlock()
-		f.registry.restoreAs(successor)
-		f.restart()
-		_, err := c.Get(testCtx(t), "before")
-		require.Error(t, err)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		require.NotEqual(t, successor, string(c.engine.incarnation))
-	})
-}

@@ -26,8 +26,8 @@ func (ephemeralOption) applyPut(p *putRequest) error { p.ephemeral = true; retur
 // that the key does not linger. Put the key again to get a new Lifetime. Lifetime is not cancelled
 // when another write deletes or overwrites the key; use a watch to detect that.
 //
-// Ephemeral keys require feature level 3. They cannot be combined with [TTL], [WithJournal],
-// [Client.Unregistered] or a message's transaction.
+// Ephemeral keys cannot be combined with [TTL], [WithJournal], [Client.Unregistered] or a message's
+// transaction.
 func Ephemeral() PutOption { return ephemeralOption{} }
 
 // wroteEphemeral reports whether a command writes an ephemeral key. For a transaction, the

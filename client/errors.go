@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -115,5 +116,15 @@ func responseError(c *call, node string, r *kvoncev1.Response, o Outcome) *Error
 	if r.GetPaused() {
 		return consume.NewHeldError(*e, ErrPaused)
 	}
-	return explainUnknownOp(e, c.command)
+	if isUnknownOperation(r) {
+		e.Code = wireCode(kvoncev1.Code_UNKNOWN_COMMAND)
+		e.Message += "; if the node is older than this client, upgrade all members ('kvclient status' shows their versions)"
+	}
+	return e
+}
+
+// isUnknownOperation reports whether a node rejected an operation that its version lacks. The node
+// calls it invalid, which a consumer would blame on the message.
+func isUnknownOperation(r *kvoncev1.Response) bool {
+	return r.GetCode() == kvoncev1.Code_INVALID_ARGUMENT && strings.HasSuffix(r.GetMessage(), "of an unknown kind")
 }

@@ -52,12 +52,6 @@ func startNode() *exampleNode {
 // connect returns a context with a deadline, a client of a new cluster, and a function that stops both.
 func connect() (context.Context, *client.Client, func()) { return startNode().connect() }
 
-// connectWithLocks also raises the feature level, which takes much longer than starting the node.
-func connectWithLocks() (context.Context, *client.Client, func()) {
-	n := startNode()
-	return n.connect()
-}
-
 func (n *exampleNode) connect() (context.Context, *client.Client, func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	c, err := client.Open(ctx, client.WithPinnedEndpoints(n.address))

@@ -200,7 +200,7 @@ func ExampleClient_Watch() {
 }
 
 func ExampleClient_Lock() {
-	ctx, c, stop := connectWithLocks() // in your program, call client.Open
+	ctx, c, stop := connect() // in your program, call client.Open
 	defer stop()
 
 	lock, err := c.Lock(ctx, "reindex")

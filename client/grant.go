@@ -16,10 +16,6 @@ import (
 
 const ownerBytes = 16
 
-// failureTrackingLevel is the lowest feature level at which the cluster counts failures and
-// supports the Release call.
-const failureTrackingLevel = 3
-
 // ErrLeaseOver is the cancellation cause of a grant's context when its lease expires.
 var ErrLeaseOver = codes.Sentinel("ErrLeaseOver", "lease expired")
 
@@ -34,11 +30,10 @@ type Grant struct {
 	fence, attempt uint64
 	key            string
 	payloadLimit   int
-	// failures and maybeSent describe the message's earlier grants. They are valid only if the
-	// tracked field is true.
-	tracked, maybeSent bool
-	failures           uint64
-	history            consume.History // zero below feature level 4
+	// These fields describe the message's earlier grants.
+	maybeSent bool
+	failures  uint64
+	history   consume.History
 
 	parent   context.Context
 	mu       sync.Mutex
@@ -128,7 +123,7 @@ func (e *engine) releaseDisowned(begin *call) {
 func (c *Consumer) grant(ctx context.Context, m *Message, resp *inboxResponse, end time.Time) *Grant {
 	i := resp.result()
 	return &Grant{consumer: c, message: *m, lease: resp.leaseRemaining(), fence: i.GetFence(), attempt: i.GetAttempts(), key: i.GetDownstreamKey(),
-		tracked: i.GetFeatureLevel() >= failureTrackingLevel, maybeSent: i.GetMaybeSent(), failures: i.GetFailures(),
+		maybeSent: i.GetMaybeSent(), failures: i.GetFailures(),
 		history:      consume.History{Lost: i.GetLostGrants(), Crashes: i.GetCrashes()},
 		payloadLimit: resp.payloadLimit(), parent: ctx, deadline: end}
 }
@@ -175,20 +170,7 @@ func (g *Grant) Attempt() uint64 { return g.attempt }
 // MaybeSent reports whether an earlier attempt may have reached the downstream system. If so, the
 // handler must not complete the message as if nothing was sent: it must repeat the request with the
 // same idempotency key, or look up the request's result.
-//
-// Below feature level 3, MaybeSent returns true for every attempt after the first if the consumer
-// has an idempotency window.
-func (g *Grant) MaybeSent() bool { return g.maybeSentExcept(0) }
-
-// maybeSentExcept is like MaybeSent, for a caller that knows how many of the earlier grants sent
-// nothing. That number is used only below feature level 3, where the cluster does not track whether
-// a grant sent anything.
-func (g *Grant) maybeSentExcept(unsentGrants uint64) bool {
-	if g.tracked {
-		return g.maybeSent
-	}
-	return g.consumer.idempotencyWindow > 0 && g.attempt > unsentGrants+1
-}
+func (g *Grant) MaybeSent() bool { return g.maybeSent }
 
 // Extend renews the lease for its full duration. It returns [ErrNotExtended] if the lease would
 // outlast the idempotency window, and [ErrFenced] if another worker has taken over. It does not
@@ -304,8 +286,7 @@ func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inbo
 // To reject a message permanently when WithExternal is set, use GiveUp(NotSent(err)). If an earlier
 // attempt may have had a side effect, the message becomes uncertain instead.
 //
-// At feature level 3 and above, a non-nil reason counts as a failure and is stored as the last
-// error.
+// A non-nil reason counts as a failure and is stored as the last error.
 func (g *Grant) Abandon(ctx context.Context, reason error) error {
 	_, err := g.abandon(ctx, &kvoncev1.Abandon{
 		NotSent: consume.IsNotSent(reason), GiveUp: consume.IsGiveUp(reason), Reason: failureText(reason)})

@@ -19,11 +19,18 @@ type task struct {
 	unrecorded            *Work
 	pauseReports          uint64 // holds.pauseReports when the latest handler without a grant started
 	waits, races, excused int
-	// Below feature level 3 the cluster does not count failures, so the task counts locally.
-	failures, grants, unsentGrants uint64
+	failures              uint64 // the message's failures, including the latest
 }
 
-func (c *Consumer) newTask(m Message) *task { return &task{consumer: c, message: m} }
+func (c *Consumer) newTask(m Message) *task {
+	// A message that may lack its sequence must not become stale permanently.
+	if m.Entity != "" && m.Sequence == 0 {
+		own := *c
+		own.sequenceUnset = true
+		c = &own
+	}
+	return &task{consumer: c, message: m}
+}
 
 // attempt runs h at most once and records the result. The consumer must be valid.
 func (t *task) attempt(ctx context.Context, h Handler) disposition {
@@ -32,9 +39,6 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 	}
 	if ctx.Err() != nil {
 		return t.dispose(Receipt{}, &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)})
-	}
-	if err := t.declareUnsetSequence(ctx); err != nil {
-		return t.dispose(Receipt{}, err)
 	}
 	// While an operator holds the message, requesting a grant keeps its handler from starting.
 	held := t.consumer.holds.covers(t.message.Key)

@@ -17,7 +17,7 @@ var quickRetries = WithBackoff(time.Millisecond, time.Millisecond)
 
 func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 	t.Parallel()
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		exhaust := func(mode string) {
 			runs := 0
 			h := preceded(func() { runs++ }, returning(NotSent(errBankDown)))
@@ -44,7 +44,7 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 }
 
 func TestTaskFailureCountSurvivesARestart(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for _, want := range []nextAction{actionRetry, actionDeadLetter} {
 			require.Equal(t, want, f.runTask("c", WithMaxAttempts(2)).attempt(t.Context(), returning(errBankDown)).action)
 			f.cluster.SnapshotAll(f.cluster.Leader())
@@ -56,7 +56,7 @@ func TestTaskFailureCountSurvivesARestart(t *testing.T) {
 }
 
 func TestTaskRetriesExternalWorkUntilIdempotencyWindowCloses(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		const window = 20 * time.Second
 		f.set("max_clock_skew_ms", 1000)
 		task := f.runTask("c", WithLease(shortLease), WithExternal(window), WithMaxAttempts(2), WithBackoff(time.Second, time.Second))
@@ -70,7 +70,7 @@ func TestTaskRetriesExternalWorkUntilIdempotencyWindowCloses(t *testing.T) {
 }
 
 func TestTaskRenewsItsLease(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		d := f.runTask("c", externalMode...).attempt(t.Context(), func(ctx context.Context, _ *Work) ([]byte, error) {
 			<-time.After(3 * shortLease)
 			return nil, ctx.Err()
@@ -80,7 +80,7 @@ func TestTaskRenewsItsLease(t *testing.T) {
 }
 
 func TestTaskDoesNotCountShutdownsOrOutagesAsFailures(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		task := f.runTask("c", WithLease(shortLease), WithMaxAttempts(1))
 		ctx, cancel := context.WithCancel(t.Context())
 		require.Equal(t, actionWait, task.attempt(ctx, preceded(cancel, returning(errBankDown))).action)
@@ -112,7 +112,7 @@ func TestTaskKeepsItsResultUntilTheClusterAcceptsIt(t *testing.T) {
 			func(f *inboxFixture) { f.set("key_space_bytes", 1<<30) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+			withInbox(t, func(t *testing.T, f *inboxFixture) {
 				f.store("ballast", string(make([]byte, 1<<20)))
 				for mode, options := range allModes {
 					runs, start, ended := 0, time.Now(), make(chan struct{}, 1)
@@ -135,7 +135,7 @@ func TestTaskKeepsItsResultUntilTheClusterAcceptsIt(t *testing.T) {
 }
 
 func TestTaskWaitsWhileAnInboxQuotaIsExhausted(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		handleOnce(t.Context(), f.Consumer("other"), payment, returning(GiveUp(errBankDown)))
 		f.set("inbox_records", 1)
 		f.set("inbox_dead_letters", 1)
@@ -152,7 +152,7 @@ func TestTaskWaitsWhileAnInboxQuotaIsExhausted(t *testing.T) {
 }
 
 func TestTaskWaitsWhileConsumerIsPaused(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range allModes {
 			_, err := f.Inbox().Pause(t.Context(), mode)
 			require.NoError(t, err)
@@ -185,7 +185,7 @@ func (f *inboxFixture) addUser(name string, grants ...*kvoncev1.Grant) string {
 }
 
 func TestTaskStopsWhenPermissionIsDenied(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		root := f.connect(WithToken(f.addUser("root", &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})))
 		defer root.shutDown()
 		f.Client = f.connect(WithToken(f.addUser("worker",
@@ -211,19 +211,19 @@ func TestTaskStopsWhenPermissionIsDenied(t *testing.T) {
 }
 
 func TestGrantReportsWhetherEarlierAttemptMayHaveBeenSent(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range allModes {
 			c := f.Consumer(mode, options...)
 			handleOnce(t.Context(), c, payment, returning(NotSent(errBankDown)))
 			g, _, err := c.Begin(t.Context(), payment)
 			require.NoError(t, err)
-			require.Equal(t, mode == "external" && !f.level3, g.MaybeSent(), mode)
+			require.False(t, g.MaybeSent(), mode)
 		}
 	})
 }
 
 func TestJoinedErrorCountsAsNotSentOnlyIfEveryPartDoes(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		timeout, unsent := context.DeadlineExceeded, NotSent(errBankDown)
 		for name, tc := range map[string]struct {
 			err  error

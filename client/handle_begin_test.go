@@ -21,7 +21,7 @@ func onGrant(f func()) ConsumerOption {
 }
 
 func TestGrantThatArrivesAfterAnInterruptionIsReleasedUnused(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for _, event := range []string{"shutdown", "ownership", "handle"} {
 			ctx, interrupt := context.WithCancel(t.Context())
 			c, source := f.Consumer(event, WithExternal(0), WithMaxAttempts(1), onGrant(interrupt)), sourcetest.New(t)
@@ -46,7 +46,7 @@ func TestGrantThatArrivesAfterAnInterruptionIsReleasedUnused(t *testing.T) {
 }
 
 func TestRunStopsWaitingForAGrantAtShutdown(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, source := f.Consumer("c", WithExternal(0)), sourcetest.New(t)
 		source.Publish("m", 1, Envelope{})
 		source.Fault = func(_ context.Context, call, _ string) error {
@@ -67,7 +67,7 @@ func TestRunStopsWaitingForAGrantAtShutdown(t *testing.T) {
 }
 
 func TestLateGrantIsRenewedBeforeTheHandlerStarts(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		task := f.runTask("c", WithExternal(0), WithLease(shortLease), onGrant(func() { <-time.After(shortLease * 3 / 4) }))
 		var remaining time.Duration
 		d := task.attempt(t.Context(), func(ctx context.Context, w *Work) ([]byte, error) {
@@ -80,7 +80,7 @@ func TestLateGrantIsRenewedBeforeTheHandlerStarts(t *testing.T) {
 }
 
 func TestRenewalIsScheduledFromTheRemainingLease(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		g, _, err := f.Consumer("c", WithLease(shortLease), WithExtension()).Begin(t.Context(), payment)
 		require.NoError(t, err)
 		<-time.After(shortLease * 3 / 4)

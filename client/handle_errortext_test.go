@@ -17,7 +17,7 @@ func TestNestedErrorsShowOneOutcome(t *testing.T) {
 }
 
 func TestStepKeyPanicMentionsTheMissingOption(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		_, err := f.Consumer("c").Handle(t.Context(), payment, func(_ context.Context, w *Work) ([]byte, error) {
 			return []byte(w.Grant.StepKey("capture")), nil
 		})
@@ -26,7 +26,7 @@ func TestStepKeyPanicMentionsTheMissingOption(t *testing.T) {
 }
 
 func TestPanicStackIsLoggedButNotStored(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.Consumer("c")
 		handleOnce(t.Context(), c, payment, func(context.Context, *Work) ([]byte, error) { panic("boom") })
 		require.Equal(t, "handler panicked: boom", f.record(c).LastError)

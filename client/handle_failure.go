@@ -108,19 +108,12 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 		return t.failUnsent(ctx, g, f)
 	}
 	retryable := c.holdsMessages || f.interrupted || f.lostRace || f.excused
-	switch {
-	case c.idempotencyWindow == 0 || !retryable || consume.IsGiveUp(f.err):
+	if c.idempotencyWindow == 0 || !retryable || consume.IsGiveUp(f.err) {
 		resp, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
 		return t.afterRelease(f, Unknown, &resp, err)
-	case g.tracked:
-		resp, err := g.release(ctx, f.recordedText())
-		return t.afterRelease(f, Unknown, &resp, err)
 	}
-	// Calling Abandon would either make the message uncertain or erase its idempotency window, so
-	// let the lease expire instead.
-	d := t.retryAfterFailure(f, handlerFailed(Unknown, f.err, nil))
-	d.delay, d.rerun = max(d.delay, g.remaining()), false
-	return d
+	resp, err := g.release(ctx, f.recordedText())
+	return t.afterRelease(f, Unknown, &resp, err)
 }
 
 // excuses reports whether a failure is attributed to an outage instead of the message.
@@ -140,16 +133,10 @@ func (f *attemptFailure) recordedText() string {
 
 // count updates the message's failure count.
 func (t *task) count(g *Grant, f *attemptFailure) {
-	t.grants++
 	if f.excused && !t.consumer.holdsMessages { // Handle has no memory of earlier deliveries.
 		t.excused = int(min(g.attempt-1, math.MaxInt32))
 	}
-	switch {
-	case g.tracked:
-		t.failures = g.failures
-	case !t.consumer.holdsMessages: // estimate failures from the grants of earlier deliveries
-		t.failures = g.attempt - min(g.attempt, t.grants)
-	}
+	t.failures = g.failures
 	if f.counts() {
 		t.failures++
 		t.waits = 0
@@ -170,9 +157,6 @@ func (t *task) failUnsent(ctx context.Context, g *Grant, f *attemptFailure) disp
 		f.err = fmt.Errorf("%w; cannot store a dead letter: %w", f.err, err)
 	}
 	resp, err := g.abandon(ctx, &kvoncev1.Abandon{NotSent: true, Reason: f.recordedText()})
-	if err == nil {
-		t.unsentGrants++
-	}
 	return t.afterRelease(f, NotApplied, &resp, err)
 }
 
@@ -181,7 +165,7 @@ func (t *task) rejection(g *Grant, f *attemptFailure) error {
 	switch limit := t.consumer.maxAttempts; {
 	case consume.IsGiveUp(f.err):
 		return f.err
-	case f.counts() && limit > 0 && t.failures >= limit && !g.maybeSentExcept(t.unsentGrants):
+	case f.counts() && limit > 0 && t.failures >= limit && !g.maybeSent:
 		return fmt.Errorf("%w (limit %d): %w", ErrAttemptsExhausted, limit, f.err)
 	}
 	return nil

@@ -23,7 +23,6 @@ type inboxFixture struct {
 	*Client
 	t        *testing.T
 	cluster  *memcluster.Cluster
-	level3   bool
 	log      lockedbuffer.Buffer
 	server   *transport.Server
 	listener atomic.Pointer[bufconn.Listener]
@@ -48,14 +47,9 @@ func (c delayedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func atBothLevels(t *testing.T, test func(*testing.T, *inboxFixture)) {
-	t.Run("level 1", func(t *testing.T) { withInbox(t, false, test) })
-	t.Run("level 3", func(t *testing.T) { withInbox(t, true, test) })
-}
-
-func withInbox(t *testing.T, level3 bool, test func(*testing.T, *inboxFixture)) {
+func withInbox(t *testing.T, test func(*testing.T, *inboxFixture)) {
 	memcluster.Run(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
-		f := &inboxFixture{t: t, cluster: c, level3: level3}
+		f := &inboxFixture{t: t, cluster: c}
 		c.Leader()
 		f.serve()
 		defer f.stopServing()

@@ -11,7 +11,7 @@ import (
 
 func TestRunDeadLettersMessagesWithoutSequence(t *testing.T) {
 	for mode, options := range allModes {
-		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			c, source := f.Consumer("c", options...), sourcetest.New(t)
 			for i := range 21 { // The last one is a duplicate of the first.
 				source.Publish(fmt.Sprint(i%20, "-"), 1, Envelope{Message: Message{Entity: "e"}})
@@ -45,24 +45,12 @@ func TestRunDeadLettersMessagesWithoutSequence(t *testing.T) {
 }
 
 func TestMessageWithoutSequenceIsDeadLetteredIfOvertakenDuringItsLease(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, m := f.Consumer("c", WithLease(shortLease)), Message{Key: "slow", Entity: "e"}
 		overtake := func() { handleOnce(t.Context(), c, Message{Key: "fast", Entity: "e"}, countMessage) }
 		require.ErrorIs(t, handleOnce(t.Context(), c, m, preceded(overtake, countMessage)).dead, ErrInvalid)
 		m.Sequence = 1
 		require.NoError(t, handleOnce(t.Context(), c, m, countMessage).err)
 		require.Equal(t, "2", f.value("count"))
-	})
-}
-
-func TestMessageWithoutSequenceIsCopiedButStaysStaleAtLevel5(t *testing.T) {
-	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
-		for mode, options := range allModes {
-			c, m := f.Consumer(mode, options...), Message{Key: "second", Entity: "e"}
-			require.NoError(t, handleOnce(t.Context(), c, Message{Key: "first", Entity: "e"}, countMessage).err)
-			require.ErrorIs(t, handleOnce(t.Context(), c, m, countMessage).dead, ErrInvalid)
-			m.Sequence = 1
-			require.ErrorIs(t, handleOnce(t.Context(), c, m, countMessage).err, ErrStale)
-		}
 	})
 }

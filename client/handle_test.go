@@ -20,7 +20,7 @@ import (
 )
 
 func TestHandleRecordsSuccessAfterCancellation(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range allModes {
 			ctx, cancel := context.WithCancel(t.Context())
 			slowToStop := func() { cancel(); <-time.After(2 * grace.Period) }
@@ -32,7 +32,7 @@ func TestHandleRecordsSuccessAfterCancellation(t *testing.T) {
 }
 
 func TestHandleGracePeriodIsBounded(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var cancelled time.Time
 		outage := func() { f.stopServing(); cancel(); cancelled = time.Now() }
@@ -44,7 +44,7 @@ func TestHandleGracePeriodIsBounded(t *testing.T) {
 }
 
 func TestSuccessfulHandleNeedsOnlyOneInboxCall(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		var calls []string
 		c := f.Consumer("c", WithMaxAttempts(3), WithObserver(func(d Decision) { calls = append(calls, d.Call) }))
 		require.True(t, handleOnce(t.Context(), c, payment, returning(nil)).acked)
@@ -53,7 +53,7 @@ func TestSuccessfulHandleNeedsOnlyOneInboxCall(t *testing.T) {
 }
 
 func TestHandleRetriesInterruptedExternalWork(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for name, interrupt := range map[string]func(ctx context.Context, shutDown func()) error{
 			"shutdown":        func(_ context.Context, shutDown func()) error { shutDown(); return errBankDown },
 			"lease expired":   func(ctx context.Context, _ func()) error { <-ctx.Done(); return errBankDown },
@@ -71,7 +71,7 @@ func TestHandleRetriesInterruptedExternalWork(t *testing.T) {
 			require.NotErrorIs(t, out.err, ErrUncertain, name)
 			require.Equal(t, Unknown, OutcomeOf(out.err), name)
 			require.True(t, f.record(c).External, "the window must be kept")
-			require.Equal(t, f.level3, f.record(c).State == MessageReleased, name)
+			require.Equal(t, MessageReleased, f.record(c).State, name)
 			out = redeliverUntilAcked(t.Context(), c, payment, func(_ context.Context, w *Work) ([]byte, error) {
 				return []byte(w.Grant.IdempotencyKey()), nil
 			})
@@ -81,7 +81,7 @@ func TestHandleRetriesInterruptedExternalWork(t *testing.T) {
 }
 
 func TestHandleMarksMessageUncertainWhenExternalWorkFails(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for _, out := range []*handled{
 			handleOnce(t.Context(), f.Consumer("no window", WithExternal(0)), payment, returning(context.Canceled)),
 			handleOnce(t.Context(), f.Consumer("other error", externalMode...), payment, returning(errBankDown)),
@@ -97,7 +97,7 @@ func TestHandleMarksMessageUncertainWhenExternalWorkFails(t *testing.T) {
 }
 
 func TestHandleLeavesMessageInQueueOnConfigurationError(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		check := func(cause string, c *Consumer, m Message) {
 			out := handleOnce(t.Context(), c, m, preceded(func() { t.Error("the handler ran:", cause) }, returning(nil)))
 			require.ErrorIs(t, out.err, ErrInvalid)
@@ -122,7 +122,7 @@ func TestHandleLeavesMessageInQueueOnConfigurationError(t *testing.T) {
 }
 
 func TestHandleDeadLettersInvalidMessages(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		longest := strings.Repeat("k", inbox.MaxMessageKeyBytes)
 		c := f.Consumer(strings.Repeat("c", inbox.MaxConsumerBytes))
 		for _, m := range []Message{{}, {Key: longest + "k"}, {Key: "k", Entity: longest + "k"}, {Key: "k", Sequence: 1},
@@ -136,7 +136,7 @@ func TestHandleDeadLettersInvalidMessages(t *testing.T) {
 
 func TestHandleBacksOffUntilTheAttemptLimit(t *testing.T) {
 	t.Parallel()
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.store("text", "abc")
 		f.set("inbox_lease_ms", 2000)
 		f.set("inbox_lease_max_ms", 2000)
@@ -154,10 +154,8 @@ func TestHandleBacksOffUntilTheAttemptLimit(t *testing.T) {
 				for _, seconds := range []float64{1, 2, 4, 5} {
 					require.InDelta(t, seconds*0.75, handleOnce(t.Context(), c, payment, h).delay.Seconds(), seconds/4, c.name)
 				}
-				if r := f.record(c); f.level3 {
-					require.EqualValues(t, 4, r.Failures)
-					require.Contains(t, r.LastError, cause)
-				}
+				require.EqualValues(t, 4, f.record(c).Failures)
+				require.Contains(t, f.record(c).LastError, cause)
 				out := handleOnce(t.Context(), c, payment, h)
 				require.ErrorIs(t, out.dead, ErrAttemptsExhausted)
 				require.ErrorIs(t, out.dead, ErrDead)
@@ -167,7 +165,7 @@ func TestHandleBacksOffUntilTheAttemptLimit(t *testing.T) {
 }
 
 func TestHandleUsesJitterAndNoAttemptLimitByDefault(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		delays := map[time.Duration]bool{}
 		for range 70 {
 			out := handleOnce(t.Context(), f.Consumer("c"), payment, returning(errBankDown))
@@ -180,7 +178,7 @@ func TestHandleUsesJitterAndNoAttemptLimitByDefault(t *testing.T) {
 }
 
 func TestStepKeyIsDerivedFromTheIdempotencyKey(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.Consumer("c", externalMode...)
 		for range 2 {
 			g, _, err := c.Begin(t.Context(), payment)
@@ -193,7 +191,7 @@ func TestStepKeyIsDerivedFromTheIdempotencyKey(t *testing.T) {
 }
 
 func TestLeaseHasTheIdempotencyKeyOfExternalWork(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for _, key := range []string{"k", "\x00\xff", strings.Repeat("long", 1000)} {
 			external, _, err := f.Consumer("c", externalMode...).Begin(t.Context(), Message{Key: key})
 			require.NoError(t, err)
@@ -209,7 +207,7 @@ func TestLeaseHasTheIdempotencyKeyOfExternalWork(t *testing.T) {
 
 func TestHandleHonorsTheConfiguredPayloadLimit(t *testing.T) {
 	t.Parallel()
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for _, limit := range []int{0, MaxPayloadBytes, 1 << 20} {
 			f.set("inbox_payload_bytes", uint64(limit))
 			c := f.Consumer(fmt.Sprint(limit))
@@ -228,7 +226,7 @@ func TestHandleHonorsTheConfiguredPayloadLimit(t *testing.T) {
 }
 
 func TestHandleLogsIgnoredOptionsAndStaleMessages(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.Consumer("c", WithExtension(), WithLease(0))
 		require.NotContains(t, f.log.String(), "WithExtension")
 		c := f.Consumer("c", WithExtension())
@@ -237,7 +235,7 @@ func TestHandleLogsIgnoredOptionsAndStaleMessages(t *testing.T) {
 			require.True(t, handleOnce(t.Context(), c, Message{Key: key, Entity: "alice", Sequence: 7}, returning(nil)).acked)
 		}
 		require.Regexp(t, "dropped a stale message.*key=second .*entity=alice sequence=7", f.log.String())
-		require.Equal(t, f.level3, strings.Contains(f.log.String(), "the same sequence"))
+		require.Contains(t, f.log.String(), "the same sequence")
 	})
 }
 

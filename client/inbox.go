@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -63,8 +61,7 @@ type MessageRecord struct {
 	// Fence is the latest grant's fencing token; Attempts is the number of grants.
 	Fence, Attempts uint64
 	// Failures counts the attempts that reported an error, and LastError is the most recent error.
-	// Crashes and shutdowns do not count. Completing the message clears LastError. Both fields
-	// require feature level 3.
+	// Crashes and shutdowns do not count. Completing the message clears LastError.
 	Failures  uint64
 	LastError string
 	// MaybeSent reports that a finished attempt may have reached the downstream system.
@@ -90,7 +87,7 @@ type MessageRecord struct {
 	Stopped    bool
 	StopReason string
 	StopAge    time.Duration
-	// Version is the argument for [Inbox.IfVersion]. It is empty below feature level 4.
+	// Version is the argument for [Inbox.IfVersion].
 	Version string
 }
 
@@ -195,27 +192,13 @@ func (x Inbox) change(ctx context.Context, op string, m *kvoncev1.InboxCall) (Me
 		return Meta{}, err
 	}
 	r, err := x.client.submit(ctx, cmd)
-	return r.Meta, explainUnknownCall(err, levelOfCall(m))
-}
-
-// explainUnknownCall adds upgrade advice to the error when a node of an older version rejects a
-// call that was introduced at the given feature level.
-func explainUnknownCall(err error, level int) error {
-	e, ok := errors.AsType[*Error](err)
-	if !ok || e.Code != wireCode(kvoncev1.Code_INVALID_ARGUMENT) || !strings.Contains(e.Message, "of an unknown kind") {
-		return err
-	}
-	return &Error{Op: e.Op, Code: wireCode(kvoncev1.Code_UNKNOWN_COMMAND), Outcome: e.Outcome, Meta: e.Meta,
-		Message: fmt.Sprintf("the command requires feature level %d; upgrade all members ('kvclient status' shows their versions)", level)}
+	return r.Meta, err
 }
 
 func (x Inbox) query(ctx context.Context, op string, options []ReadOption, request *kvoncev1.InboxRead) (*kvoncev1.Response, error) {
 	o := readOptionsOf(options)
 	o.read.Kind = &kvoncev1.Read_Inbox{Inbox: request}
 	_, r, err := x.client.read(ctx, op, o)
-	if request.GetStopped() != nil {
-		err = explainUnknownCall(err, 4)
-	}
 	return r, err
 }
 
@@ -230,10 +213,8 @@ type listing[W, T any] struct {
 	// convert converts an element. Durations are computed relative to the now argument, which is a
 	// cluster time.
 	convert func(element W, now uint64) T
-	// filtered reports that the requests have a filter. The node then returns a cursor, which the
-	// cursor function converts to an element for the after function.
-	filtered bool
-	cursor   func(*kvoncev1.InboxCursor) W
+	// cursor converts the position that a node returns for a filter to an argument for after.
+	cursor func(*kvoncev1.InboxCursor) W
 }
 
 func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) iter.Seq2[T, error] {
@@ -243,10 +224,6 @@ func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) 
 		remaining := o.limit
 		for {
 			r, err := x.query(ctx, l.op, options, l.after(last, remaining))
-			view := r.GetRead().GetInbox()
-			if err == nil && l.filtered && !view.GetFiltered() {
-				err = filterIgnored(l.op)
-			}
 			if err != nil {
 				var none T
 				yield(none, err)
@@ -255,6 +232,7 @@ func (l listing[W, T]) read(ctx context.Context, x Inbox, options []ReadOption) 
 			if o.onPage != nil {
 				o.onPage(r.GetClusterTimeMs())
 			}
+			view := r.GetRead().GetInbox()
 			page := l.elements(view)
 			for _, last = range page {
 				if !yield(l.convert(last, r.GetClusterTimeMs()), nil) {

@@ -23,7 +23,7 @@ func (x Inbox) Export(ctx context.Context, consumer string, w io.Writer, o inbox
 		if page.GetActivity() != "" && !o.Live {
 			return nil, transfer.StillRunning(page.GetActivity())
 		}
-		return page, explainUnknownCall(err, importLevel)
+		return page, err
 	}
 	page, err := read(nil)
 	if err != nil {

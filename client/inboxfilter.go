@@ -28,12 +28,11 @@ type InboxFilter struct {
 	// MinAge selects the messages whose Age, or the dead letters whose Last, is at least this long.
 	MinAge time.Duration
 	// Since and Until select the messages whose Since, or the dead letters whose LastAt, is in this
-	// range, which excludes Until. An unknown time does not match. They require feature level 4.
+	// range, which excludes Until. An unknown time does not match.
 	Since, Until time.Time
 }
 
-// wire returns the filter's protocol form. It returns nil for the zero value, which every version
-// of the server supports.
+// wire returns the filter's protocol form. It returns nil for the zero value.
 func (f InboxFilter) wire() (*kvoncev1.InboxFilter, error) {
 	if f == (InboxFilter{}) {
 		return nil, nil
@@ -64,8 +63,7 @@ func unixMs(t time.Time) uint64 {
 func OnPage(f func()) ReadOption { return func(o *readOptions) { o.onPage = func(uint64) { f() } } }
 
 // FindMessages iterates over a consumer's messages that are in state s and match the filter, oldest
-// first. It reads in pages and stops after an error. A node of version 0.3.0 or older supports only
-// MinAge; any other filter then fails with the code UNKNOWN_COMMAND.
+// first. It reads in pages and stops after an error.
 func (x Inbox) FindMessages(
 	ctx context.Context, consumer string, s MessageState, f InboxFilter, options ...ReadOption,
 ) iter.Seq2[MessageRecord, error] {
@@ -75,13 +73,13 @@ func (x Inbox) FindMessages(
 		return failedListing[MessageRecord](op, fmt.Errorf("invalid state %q: must be one of %q", s, MessageStates()))
 	}
 	age, ageErr := milliseconds("minimum age", f.MinAge)
-	f.MinAge = 0 // older nodes support it outside the filter
+	f.MinAge = 0 // the request has its own field for it
 	filter, err := f.wire()
 	if err = cmp.Or(ageErr, err); err != nil {
 		return failedListing[MessageRecord](op, err)
 	}
 	return listing[*kvoncev1.MessageRecord, MessageRecord]{
-		op: op, elements: (*kvoncev1.InboxView).GetMessages, convert: messageRecordOf, filtered: filter != nil,
+		op: op, elements: (*kvoncev1.InboxView).GetMessages, convert: messageRecordOf,
 		cursor: func(c *kvoncev1.InboxCursor) *kvoncev1.MessageRecord {
 			return &kvoncev1.MessageRecord{SinceMs: c.GetSinceMs(), MessageKey: c.GetMessageKey()}
 		},
@@ -94,8 +92,7 @@ func (x Inbox) FindMessages(
 }
 
 // FindDeadLetters iterates over a consumer's dead letters that match the filter, in key order and
-// without payloads. It reads in pages and stops after an error. On a node of version 0.3.0 or
-// older, any filter but the zero value fails with the code UNKNOWN_COMMAND.
+// without payloads. It reads in pages and stops after an error.
 func (x Inbox) FindDeadLetters(
 	ctx context.Context, consumer string, f InboxFilter, options ...ReadOption,
 ) iter.Seq2[DeadLetter, error] {
@@ -112,10 +109,4 @@ func failedListing[T any](op string, err error) iter.Seq2[T, error] {
 		var none T
 		yield(none, invalidField(op, err.Error()))
 	}
-}
-
-// filterIgnored reports that a node of an older version responded with an unfiltered page.
-func filterIgnored(op string) error {
-	return &Error{Op: op, Code: wireCode(kvoncev1.Code_UNKNOWN_COMMAND), Outcome: NotApplied,
-		Message: "the node does not support filters; upgrade all members ('kvclient status' shows their versions)"}
 }

@@ -15,8 +15,6 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-const importLevel = 6
-
 // Import adds an export, or a list of processed keys, to a consumer's inbox. A listed key becomes a
 // completed message, whatever body arrives later. Retention starts at the import.
 //
@@ -25,8 +23,7 @@ const importLevel = 6
 // If the inbox has a key as unfinished, stopped, dead or another message, Import adds all other
 // items, and returns [ErrConflict] with the report.
 //
-// It requires feature level 6 and the operate permission. If r cannot seek, it is copied to a
-// temporary file.
+// It requires the operate permission. If r cannot seek, it is copied to a temporary file.
 func (x Inbox) Import(ctx context.Context, consumer string, r io.Reader, o inboxfile.ImportOptions) (inboxfile.Report, error) {
 	return transfer.Import(ctx, x.newImportTarget(consumer), r, x.orLogWarnings(consumer, o))
 }
@@ -85,7 +82,7 @@ func (t *importTarget) RetentionRemedy(h transfer.Header) string {
 func (t *importTarget) check(ctx context.Context, items []*kvoncev1.InboxItem) (*kvoncev1.ImportCheck, error) {
 	r, err := t.inbox.query(ctx, transfer.ImportOp, nil, &kvoncev1.InboxRead{Consumer: []byte(t.consumer),
 		Kind: &kvoncev1.InboxRead_CheckImport{CheckImport: &kvoncev1.CheckImport{Items: items}}})
-	return r.GetRead().GetInbox().GetImportCheck(), explainUnknownCall(err, importLevel)
+	return r.GetRead().GetInbox().GetImportCheck(), err
 }
 
 func (t *importTarget) Check(ctx context.Context, items []transfer.Item) ([]transfer.Decision, error) {

@@ -35,7 +35,7 @@ func keyLines(n int) string {
 }
 
 func TestImportedKeysAreDuplicates(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x := t.Context(), f.Inbox()
 		f.reject(f.Consumer("c"), "dead")
 		succeeds(t)(x.Pause(ctx, "c"))
@@ -61,13 +61,11 @@ func TestImportedKeysAreDuplicates(t *testing.T) {
 	})
 }
 
-func TestImportChecksLevelAndQuotasFirst(t *testing.T) {
-	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
-		_, err := f.importText("c", "k0")
-		require.ErrorContains(t, err, "feature level 6")
+func TestImportChecksQuotasFirst(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.set("inbox_consumer_records", 1500)
 		f.set("inbox_consumers", 1)
-		_, err = f.importText("c", keyLines(1501))
+		_, err := f.importText("c", keyLines(1501))
 		require.ErrorIs(t, err, ErrInboxFull)
 		require.ErrorContains(t, err, "inbox_consumer_records (needs 1501, has 1500 free);")
 		for _, want := range []inboxfile.Report{{Imported: 1500}, {Found: 1500}} {
@@ -81,7 +79,7 @@ func TestImportChecksLevelAndQuotasFirst(t *testing.T) {
 }
 
 func TestRenamedConsumerKeepsItsHistory(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, old, renamed := t.Context(), f.Inbox(), f.Consumer("old"), f.Consumer("new")
 		paid := Message{Key: "paid\xff", Body: []byte("a"), Entity: "e", Sequence: 5, CorrelationID: "trace"}
 		first, err := old.Process(ctx, paid, f.Txn().Then(OpIncrement("balance", 7)))
@@ -121,7 +119,7 @@ func TestRenamedConsumerKeepsItsHistory(t *testing.T) {
 }
 
 func TestImportReportsDeadLettersThatTheExportLacks(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.reject(f.Consumer("old"), "both", "settled")
 		f.reject(f.Consumer("new"), "both")
 		report, err := f.importText("old", f.export("new"))
@@ -139,7 +137,7 @@ func TestImportReportsDeadLettersThatTheExportLacks(t *testing.T) {
 
 // kvclient restarts its timeout at each report, so a long listing must not be silent.
 func TestImportReportsProgressWhileItListsDeadLetters(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.reject(f.Consumer("c"), "a", "b", "c")
 		reports := 0
 		_, err := f.Inbox().Import(t.Context(), "c", strings.NewReader(f.export("c")), inboxfile.ImportOptions{DryRun: true,
@@ -154,7 +152,7 @@ func TestImportReportsProgressWhileItListsDeadLetters(t *testing.T) {
 }
 
 func TestImportReportsTheDeadLetterOfAConflictThatTheExportLacks(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for _, name := range []string{"old", "new"} {
 			_, err := f.Consumer(name).Handle(t.Context(), Message{Key: "k", Body: []byte("first")}, returning(nil))
 			require.NoError(t, err)
@@ -176,7 +174,7 @@ func TestRetentionRemedyDoesNotLeaveEntitiesShorterThanKeys(t *testing.T) {
 }
 
 func TestImportAcceptsTheLargestResult(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		options := inboxfile.ImportOptions{Result: bytes.Repeat([]byte("7"), 4<<20)}
 		_, err := f.Inbox().ImportKeys(t.Context(), "c", []string{"k"}, options)
 		require.ErrorContains(t, err, "inbox_result_bytes")
@@ -188,7 +186,7 @@ func TestImportAcceptsTheLargestResult(t *testing.T) {
 }
 
 func TestExportDetectsRunningWorkers(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("c")
 		_, err := x.Export(ctx, "c", io.Discard, inboxfile.ExportOptions{})
 		require.ErrorIs(t, err, ErrNotFound)
@@ -218,7 +216,7 @@ func TestExportDetectsRunningWorkers(t *testing.T) {
 }
 
 func TestImportAndExportRespectPermissions(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx := t.Context()
 		f.enableAuthentication()
 		defer f.shutDown()

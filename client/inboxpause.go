@@ -8,7 +8,7 @@ import (
 
 // Pause stops a consumer from starting new messages until the consumer is resumed. Workers can
 // still finish the messages that they hold. The consumer need not exist yet. Pausing and resuming
-// are idempotent, and require feature level 3.
+// are idempotent.
 func (x Inbox) Pause(ctx context.Context, consumer string) (Meta, error) {
 	return x.change(ctx, "pause", &kvoncev1.InboxCall{Consumer: []byte(consumer),
 		Kind: &kvoncev1.InboxCall_Pause{Pause: &kvoncev1.Pause{}}})

@@ -15,8 +15,7 @@ import (
 //
 // The stop lasts until [Inbox.Unstop], or until the message is resolved, completes or becomes
 // stale. The reason is a note of at most 1,024 bytes for other operators, and may be empty. Stop is
-// idempotent and requires feature level 4. It returns [ErrRefused] if the message has already
-// completed or is stale.
+// idempotent. It returns [ErrRefused] if the message has already completed or is stale.
 func (x Inbox) Stop(ctx context.Context, consumer, key, reason string) (Meta, error) {
 	if !utf8.ValidString(reason) {
 		return Meta{}, invalidField("stop", "the reason is not valid UTF-8")

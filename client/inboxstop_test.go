@@ -26,7 +26,7 @@ func succeeds(t *testing.T) func(Meta, error) {
 
 // Each retry of a failing external handler takes a new lease, so only a stop lets an operator in.
 func TestStopLetsOperatorResolveMessageThatKeepsFailing(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments", externalMode...)
 		require.ErrorIs(t, handleOnce(ctx, c, payment, returning(NotSent(errBankDown))).err, errBankDown)
 		_, err := x.ResolveDead(ctx, c.name, payment.Key, "refunded")
@@ -36,7 +36,7 @@ func TestStopLetsOperatorResolveMessageThatKeepsFailing(t *testing.T) {
 		time.Sleep(2 * shortLease)
 		held := handleOnce(ctx, c, payment, preceded(func() { t.Error("a stopped message ran") }, returning(nil)))
 		require.ErrorIs(t, held.err, ErrStopped)
-		require.ErrorIs(t, held.err, ErrInProgress, "earlier releases wait on this error")
+		require.ErrorIs(t, held.err, ErrInProgress)
 		require.Positive(t, held.delay)
 
 		r := f.record(c)
@@ -49,7 +49,7 @@ func TestStopLetsOperatorResolveMessageThatKeepsFailing(t *testing.T) {
 }
 
 func TestStoppedMessageCannotBeRenewedButCanComplete(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.Consumer("payments", WithLease(shortLease))
 		g, _, err := c.Begin(t.Context(), payment)
 		require.NoError(t, err)
@@ -64,7 +64,7 @@ func TestStoppedMessageCannotBeRenewedButCanComplete(t *testing.T) {
 }
 
 func TestStoppedMessagesWithoutRecordsAreListedAndCanBeUnstopped(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments")
 		succeeds(t)(x.Stop(ctx, c.name, payment.Key, ""))
 		succeeds(t)(x.Stop(ctx, c.name, "zz", ""))
@@ -88,7 +88,7 @@ func TestStoppedMessagesWithoutRecordsAreListedAndCanBeUnstopped(t *testing.T) {
 }
 
 func TestCorrectedBodyIsProcessedUnderTheOriginalKey(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments")
 		require.Error(t, handleOnce(ctx, c, payment, returning(GiveUp(errBankDown))).dead)
 		rejected := f.lettersOf(c.name, payment.Key)[0]
@@ -112,27 +112,16 @@ func TestCorrectedBodyIsProcessedUnderTheOriginalKey(t *testing.T) {
 	})
 }
 
-// A condition is never dropped. The hint that a worker runs alone is, because it is only a hint.
-func TestConditionsAreRejectedBelowLevel4(t *testing.T) {
-	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
-		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments")
-		_, err := c.begin(ctx, &payment, true)
-		require.ErrorContains(t, err, "requires feature level 4")
-		_, err = c.begin(ctx, &payment, false)
-		require.NoError(t, err)
-		require.Empty(t, f.record(c).Version)
-		for version, want := range map[string]Code{"": "INVALID_ARGUMENT", "v": "UNKNOWN_COMMAND"} {
-			_, err = x.IfVersion(version).ResolveNotApplied(ctx, c.name, payment.Key)
-			var e *Error
-			require.ErrorAs(t, err, &e)
-			require.Equal(t, want, e.Code)
-		}
+func TestEmptyVersionIsRejected(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		_, err := f.Inbox().IfVersion("").ResolveNotApplied(t.Context(), "payments", payment.Key)
+		require.ErrorIs(t, err, ErrInvalid)
 	})
 }
 
 // Two workers get consecutive versions of one account from a broker that does not order them.
 func TestExternalWorkOnOneEntityDoesNotOverlap(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, c := t.Context(), f.Consumer("accounts", externalMode...)
 		older, newer := Message{Key: "v1", Entity: "anna", Sequence: 1}, Message{Key: "v2", Entity: "anna", Sequence: 2}
 		var downstream uint64

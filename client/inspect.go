@@ -2,10 +2,8 @@ package client
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"math"
-	"strings"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -23,7 +21,7 @@ func (c *Client) InspectClient(ctx context.Context, id uint64) (*kvoncev1.Client
 		o := readOptionsOf(nil)
 		o.read.Kind = &kvoncev1.Read_Client{Client: m}
 		_, r, err := c.read(ctx, "inspect client", o)
-		return r.GetRead().GetClient(), explainUnknownRead(err, "show clients or locks")
+		return r.GetRead().GetClient(), err
 	})
 }
 
@@ -60,7 +58,7 @@ func collectClientView(
 // a snapshot: each page of up to 1,000 entries is a separate linearizable read.
 //
 // With authentication enabled, it requires the monitor permission, and omits the keys that the user
-// may not read. If the node needs an upgrade, the [Error] has the code UNKNOWN_COMMAND.
+// may not read.
 func (c *Client) ListLocks(ctx context.Context, prefix string) iter.Seq2[*kvoncev1.LockEntry, error] {
 	return func(yield func(*kvoncev1.LockEntry, error) bool) {
 		var after string
@@ -69,7 +67,7 @@ func (c *Client) ListLocks(ctx context.Context, prefix string) iter.Seq2[*kvonce
 			o.read.Kind = &kvoncev1.Read_Locks{Locks: &kvoncev1.LocksRead{Prefix: []byte(prefix), AfterKey: []byte(after)}}
 			_, r, err := c.read(ctx, "list locks", o)
 			if err != nil {
-				yield(nil, explainUnknownRead(err, "show clients or locks"))
+				yield(nil, err)
 				return
 			}
 			for _, e := range r.GetRead().GetLocks() {
@@ -80,21 +78,4 @@ func (c *Client) ListLocks(ctx context.Context, prefix string) iter.Seq2[*kvonce
 			more = r.GetRead().GetMore()
 		}
 	}
-}
-
-// explainUnknownRead replaces the error of an older node with upgrade advice. Such a node demands
-// the administer permission for a read that it does not know, before it rejects the read as invalid.
-func explainUnknownRead(err error, action string) error {
-	e, ok := errors.AsType[*Error](err)
-	if !ok {
-		return err
-	}
-	_, need, _ := strings.Cut(e.Message, " needs ")
-	denied := e.Code == wireCode(kvoncev1.Code_NOT_ALLOWED) && strings.Contains(need, "administer")
-	if !denied && e.Code != wireCode(kvoncev1.Code_INVALID_ARGUMENT) {
-		return err
-	}
-	return &Error{Op: e.Op, Code: wireCode(kvoncev1.Code_UNKNOWN_COMMAND), Outcome: e.Outcome, Meta: e.Meta,
-		Message: "the version of node " + e.Meta.Node + " cannot " + action + "; upgrade it, or use only the " +
-			"endpoint of a newer node ('kvclient status' shows the versions)"}
 }

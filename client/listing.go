@@ -93,7 +93,7 @@ func (c *Client) consistentPages(ctx context.Context, start, end string, o *read
 	}
 }
 
-// pagesOf converts part of a listing into at least one page, applying [Limit] and [KeysOnly].
+// pagesOf converts part of a listing into at least one page, applying [Limit].
 func (o *readOptions) pagesOf(b WatchBatch, node string) iter.Seq[Page] {
 	size := uint64(math.MaxInt)
 	if o.limit > 0 {
@@ -103,9 +103,6 @@ func (o *readOptions) pagesOf(b WatchBatch, node string) iter.Seq[Page] {
 		for rest := b.Events; ; {
 			page := Page{Meta: Meta{Revision: b.Revision, Node: node}, Age: Age{AgeKnown: true}}
 			for _, e := range rest[:min(size, uint64(len(rest)))] {
-				if o.keysOnly { // An older node sends the values anyway.
-					e.Value = nil
-				}
 				page.KeyValues = append(page.KeyValues, e.KeyValue)
 			}
 			rest = rest[len(page.KeyValues):]

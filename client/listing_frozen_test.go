@@ -150,7 +150,7 @@ func TestGetPrefixFinishesOnALinkThatKeepsStalling(t *testing.T) {
 func TestLongGetPrefixOutlastsAStallNearItsEnd(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		c, link := f.overStallingLink(WithPinnedEndpoints(watchAddress("n1")))
-		page := getPrefixOf(t, c, KeysOnly())
+		page := getPrefixOf(t, c)
 		call := f.next("n1").start(5)
 		for _, key := range []string{"a1", "a2", "a3"} {
 			time.Sleep(time.Second)
@@ -160,7 +160,7 @@ func TestLongGetPrefixOutlastsAStallNearItsEnd(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		require.Empty(t, f.calls, "the listing has started again")
 		call.puts(5, "a4").end(nil)
-		require.Equal(t, "n1 5 false a1= a2= a3= a4=", <-page)
+		require.Equal(t, "n1 5 false a1=v a2=v a3=v a4=v", <-page)
 	})
 }
 
@@ -170,14 +170,14 @@ func TestGetPrefixStaysOnASlowLink(t *testing.T) {
 			conn, err := f.listeners[addr].DialContext(ctx)
 			return trickleConn{conn}, err
 		})), WithPinnedEndpoints(watchAddress("n1")))
-		page := getPrefixOf(t, c, KeysOnly())
+		page := getPrefixOf(t, c)
 		call := f.next("n1").start(5)
 		for _, key := range []string{"a1", "a2", "a3"} {
 			events := putEvents([]string{key})
 			events[0].Kv.Value = make([]byte, 200<<10) // This takes 5 s.
 			call.send(&kvoncev1.WatchResponse{Revision: 5, Events: events, Partial: key != "a3"})
 		}
-		require.Equal(t, "n1 5 false a1= a2= a3=", <-page)
+		require.Equal(t, "n1 5 false a1= a2= a3=", strings.ReplaceAll(<-page, "\x00", ""))
 		require.Empty(t, f.calls)
 	})
 }

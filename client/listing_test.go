@@ -41,9 +41,9 @@ func TestConsistentListingReturnsPagesAtOneRevision(t *testing.T) {
 		call.start(5).partial(5, "a", "b").puts(5, "c").end(nil)
 		require.Equal(t, []string{"n1 5 true a=v b=v", "n1 5 false c=v"}, <-pages)
 
-		pages = consistentPagesOf(t, c, Limit(2), KeysOnly())
+		pages = consistentPagesOf(t, c, Limit(2))
 		f.next("n1").start(5).puts(5, "a", "b", "c").end(nil)
-		require.Equal(t, []string{"n1 5 true a= b=", "n1 5 false c="}, <-pages)
+		require.Equal(t, []string{"n1 5 true a=v b=v", "n1 5 false c=v"}, <-pages)
 
 		pages = consistentPagesOf(t, c)
 		f.next("n1").start(5).reject(kvoncev1.Code_BUSY)
@@ -95,9 +95,11 @@ func TestGetPrefixStartsAgainIfItsNodeIsLost(t *testing.T) {
 func TestGetPrefixOptions(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		c := f.open()
-		for limit, want := range map[uint64]string{1: "true a1=", 2: "true a1= a2=", 3: "false a1= a2= a3=", 4: "false a1= a2= a3="} {
-			page := getPrefixOf(t, c, Limit(limit), KeysOnly())
-			call := f.next("n1").start(5).partial(5, "a1", "a2") // This node ignores keys_only, as older ones do.
+		for limit, want := range map[uint64]string{
+			1: "true a1=v", 2: "true a1=v a2=v", 3: "false a1=v a2=v a3=v", 4: "false a1=v a2=v a3=v",
+		} {
+			page := getPrefixOf(t, c, Limit(limit))
+			call := f.next("n1").start(5).partial(5, "a1", "a2")
 			if limit > 2 {
 				call.puts(5, "a3")
 			}
@@ -111,7 +113,7 @@ func TestGetPrefixOptions(t *testing.T) {
 }
 
 func TestWatchContinuesFromGetPrefix(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.store("a1", "v")
 		page, err := f.GetPrefix(t.Context(), "a")
 		require.NoError(t, err)
@@ -129,7 +131,7 @@ func TestWatchContinuesFromGetPrefix(t *testing.T) {
 }
 
 func TestReverseListing(t *testing.T) {
-	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.set("page_keys", 2)
 		for _, key := range []string{"a", "b1", "b2", "b3", "b4", "b5", "c"} {
 			f.store(key, "v")
@@ -154,7 +156,7 @@ func TestPrefixEnd(t *testing.T) {
 }
 
 func TestKeysOnlyListingDownloadsNoValues(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		const valueBytes = 100_000
 		f.store("a", strings.Repeat("v", valueBytes))
 		f.readTime.Store(int64(time.Microsecond)) // so that virtual time measures the bytes read

@@ -79,7 +79,7 @@ func (c lockContext) Done() <-chan struct{} {
 // in the queue was lost, for example in an outage longer than the TTL. After a restore, Lock waits
 // until the cluster grants locks again.
 //
-// Locks require feature level 3, and permission to read and write the keys with prefix name + "#".
+// Locks require permission to read and write the keys with prefix name + "#".
 func (c *Client) Lock(ctx context.Context, name string, options ...LockOption) (*Lock, error) {
 	return c.acquire(ctx, name, lockOptions{ttl: DefaultLockTTL}, options)
 }

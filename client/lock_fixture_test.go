@@ -92,7 +92,7 @@ func (f *inboxFixture) overFaultyLink(options ...Option) (*Client, *faultyLink) 
 }
 
 func withLocks(t *testing.T, test func(*testing.T, *inboxFixture)) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		defer func() { _ = f.Close(within(t, time.Second)) }()
 		test(t, f)
 	})

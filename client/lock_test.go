@@ -291,13 +291,3 @@ func TestLockRejectsInvalidArguments(t *testing.T) {
 		}
 	})
 }
-
-func TestLocksAndEphemeralKeysRequireLevel3(t *testing.T) {
-	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
-		_, err := f.Lock(t.Context(), "job")
-		require.ErrorContains(t, err, "feature level")
-		_, err = f.Put(t.Context(), "k", nil, Ephemeral())
-		require.ErrorContains(t, err, "feature level")
-		require.NoError(t, f.Close(t.Context()))
-	})
-}

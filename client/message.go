@@ -172,11 +172,7 @@ func (r *inboxResponse) wantsPayload(m *Message) bool {
 	return r.result().GetWantsPayload() && len(m.Body) > 0
 }
 
-// payloadLimit returns how many bytes of a body to send for a dead letter. Nodes from earlier
-// releases do not report their limit, but they truncate any payload that exceeds it.
+// payloadLimit returns how many bytes of a body to send for a dead letter.
 func (r *inboxResponse) payloadLimit() int {
-	if limit := r.result().PayloadLimit; limit != nil {
-		return int(min(*limit, inboxlimits.PayloadBytes))
-	}
-	return inboxlimits.PayloadBytes
+	return int(min(r.result().GetPayloadLimit(), inboxlimits.PayloadBytes))
 }

@@ -32,7 +32,7 @@ func TestCallThatCanWaitForeverWarnsInAnOutage(t *testing.T) {
 }
 
 func TestCloseWarnsOfARunningHandler(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for _, key := range []string{"finished", "running"} {
 			c, early := f.connect(), key == "running"
 			_, err := c.Consumer("c", externalMode...).Handle(testCtx(t), Message{Key: key}, preceded(func() {

@@ -75,7 +75,7 @@ type seenRequest struct {
 
 // fakeNode serves the KV and Cluster services on an in-memory listener.
 type fakeNode struct {
-	// offersForwarding makes the node behave like an upgraded follower of an older leader.
+	// offersForwarding makes the node offer to forward requests, although it never does.
 	offersForwarding bool
 	// copied makes the node claim to belong to a restored cluster that replaces this one.
 	copied atomic.Bool

@@ -105,7 +105,7 @@ func WithEndpoints(endpoints ...string) Option {
 // WithPinnedEndpoints is like [WithEndpoints], but reads, writes and watches never follow a redirect
 // to another address. Use it behind a proxy. If no endpoint reaches the leader, a follower forwards
 // the requests. Membership changes and leadership transfers still try the leader's advertised address
-// first, because older nodes do not forward them.
+// first.
 func WithPinnedEndpoints(endpoints ...string) Option {
 	return func(c *config) { c.endpoints, c.pinned = endpoints, true }
 }

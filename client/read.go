@@ -185,11 +185,9 @@ func (c *Client) Pages(ctx context.Context, start, end string, options ...ReadOp
 func (c *Client) page(ctx context.Context, start, end string, options []ReadOption) (Page, error) {
 	o := readOptionsOf(options)
 	keys := &kvoncev1.Range{Start: []byte(start), End: []byte(end), Limit: o.limit, KeysOnly: o.keysOnly}
-	if !o.reverse || o.invalid != nil {
-		o.read.Kind = &kvoncev1.Read_Range{Range: keys}
-		return c.readPage(ctx, "range", o)
+	o.read.Kind = &kvoncev1.Read_Range{Range: keys}
+	if o.reverse {
+		o.read.Kind = &kvoncev1.Read_ReverseRange{ReverseRange: keys}
 	}
-	o.read.Kind = &kvoncev1.Read_ReverseRange{ReverseRange: keys}
-	page, err := c.readPage(ctx, "range", o)
-	return page, explainUnknownRead(err, "read in reverse")
+	return c.readPage(ctx, "range", o)
 }

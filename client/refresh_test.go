@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 func requireNotApplied(t *testing.T, want, err error) {
@@ -18,7 +16,7 @@ func requireNotApplied(t *testing.T, want, err error) {
 }
 
 func TestKeepTTLLetsAKeyExpireDespiteWrites(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		_, err := f.Put(t.Context(), "s", []byte("0"), TTL(3*time.Second))
 		require.NoError(t, err)
 		r, err := f.Put(t.Context(), "s", []byte("1"), KeepTTL(), ReturnPrevious())
@@ -39,7 +37,7 @@ func TestKeepTTLLetsAKeyExpireDespiteWrites(t *testing.T) {
 }
 
 func TestRefreshReportsAMissingKey(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx := t.Context()
 		lock, err := f.Lock(ctx, "job")
 		require.NoError(t, err)
@@ -74,7 +72,7 @@ func TestRefreshReportsAMissingKey(t *testing.T) {
 }
 
 func TestLabeledRefreshReplaysAMissingKey(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.connect(WithJournal(filepath.Join(t.TempDir(), "journal")))
 		defer c.shutDown()
 		for range 2 {
@@ -85,36 +83,9 @@ func TestLabeledRefreshReplaysAMissingKey(t *testing.T) {
 	})
 }
 
-func TestKeepTTLAndRefreshRequireFeatureLevel7(t *testing.T) {
-	withInbox(t, false, func(t *testing.T, f *inboxFixture) {
-		f.store("s", "v")
-		for _, c := range []Commands{f.Commands, f.Unregistered().Commands} {
-			_, putErr := c.Put(t.Context(), "s", nil, KeepTTL())
-			_, refreshErr := c.Refresh(t.Context(), "s", time.Hour)
-			for _, err := range []error{putErr, refreshErr} {
-				requireNotApplied(t, ErrInvalid, err)
-				require.ErrorContains(t, err, "requires feature level 7")
-			}
-		}
-		f.store("s", "later writes continue")
-	})
-}
-
-func TestOlderNodesRejectionOfARefreshNamesTheRemedy(t *testing.T) {
-	rejection := &kvoncev1.Response{Code: kvoncev1.Code_INVALID_ARGUMENT, Message: "then_ops[0] is of an unknown kind"}
-	errorFor := func(op Op, opaque bool) *Error {
-		process := &kvoncev1.Process{Txn: &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{op.pb}}}
-		pb := &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Process{Process: process}}}}
-		return responseError(newCommand(kindWrite, command{pb: pb, opaque: opaque}), "n1", rejection, NotApplied)
-	}
-	require.ErrorContains(t, errorFor(OpRefresh("k", time.Second), true), "requires feature level 7; upgrade all members")
-	require.ErrorContains(t, errorFor(OpPut("k", nil, KeepTTL()), false), "requires feature level 7; upgrade all members")
-	require.ErrorContains(t, errorFor(Op{pb: &kvoncev1.Op{}}, false), "unknown kind")
-}
-
 // Otherwise a message for an expired session would be retried forever.
 func TestMissingKeyOfAHandlersPutCountsAsAFailedAttempt(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		d := f.finish(f.runTask("c", WithMaxAttempts(2)), func(_ context.Context, w *Work) ([]byte, error) {
 			w.Txn.Then(OpPut("expired", nil, KeepTTL()))
 			return nil, nil

@@ -27,9 +27,9 @@ type ExpireClientsResult struct {
 // Expiring a client deletes its ephemeral keys and force-releases its locks. Another client can
 // acquire such a lock before the previous holder notices.
 //
-// ExpireClients works while the client registry is full. It requires feature level 4 and the
-// operate permission. It is idempotent but not atomic: after an error, the result counts the
-// clients that are known to have been expired.
+// ExpireClients works while the client registry is full. It requires the operate permission. It is
+// idempotent but not atomic: after an error, the result counts the clients that are known to have
+// been expired.
 func (c *Client) ExpireClients(ctx context.Context, ids ...uint64) (out ExpireClientsResult, err error) {
 	for batch := range slices.Chunk(ids, expiryBatch) {
 		pb := &kvoncev1.Command{Kind: &kvoncev1.Command_ExpireClients{ExpireClients: &kvoncev1.ExpireClients{Ids: batch}}}
@@ -61,7 +61,7 @@ type ResetClockMarkResult struct {
 // No idempotency window gets longer. A message whose window is closed becomes uncertain, unless the
 // holder of its lease completes it.
 //
-// ResetClockMark requires feature level 4 and the administer permission. It is idempotent.
+// ResetClockMark requires the administer permission. It is idempotent.
 func (c *Client) ResetClockMark(ctx context.Context) (ResetClockMarkResult, error) {
 	pb := &kvoncev1.Command{Kind: &kvoncev1.Command_ResetClockMark{ResetClockMark: &kvoncev1.ResetClockMark{}}}
 	r, err := c.remedy(ctx, command{op: "reset clock mark", pb: pb})
@@ -86,7 +86,7 @@ func (c *Client) remedy(ctx context.Context, cmd command) (Result, error) {
 	if err == nil && len(r.Ops) < 2 {
 		r.Ops = append(r.Ops, make([]OpResult, 2)...)
 	}
-	return r, explainUnknownCall(err, 4)
+	return r, err
 }
 
 // bypassesFullRegistry reports whether a write that failed with err is sent again without a

@@ -33,7 +33,7 @@ func (f *inboxFixture) readmit(c *Consumer, keys ...string) {
 func TestReplayAcknowledgesOnlyAppliedMessages(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"plain", "external"} {
-		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			c, letters, ours := f.Consumer("c", allModes[mode]...), sourcetest.NewTarget(t), copyFor("c")
 			f.reject(c, "retried0", "rejected0", "failing0", "later0", "foreign0", "unlabeled0")
 			f.readmit(c, "retried0", "failing0", "later0", "foreign0", "unlabeled0")
@@ -76,7 +76,7 @@ func TestReplayAcknowledgesOnlyAppliedMessages(t *testing.T) {
 }
 
 func TestReplayNeverAppliesAMessageWhoseRecordMayHaveExpired(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, letters := f.Consumer("c"), sourcetest.NewTarget(t)
 		_, err := f.Inbox().DeclareConsumer(t.Context(), "c", Spans{Retention: 10 * time.Second})
 		require.NoError(t, err)
@@ -96,7 +96,7 @@ func TestReplayNeverAppliesAMessageWhoseRecordMayHaveExpired(t *testing.T) {
 }
 
 func TestReplayAppliesARetriedMessageAfterTheRetention(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, letters := f.Consumer("c"), sourcetest.NewTarget(t)
 		_, err := f.Inbox().DeclareConsumer(t.Context(), "c", Spans{Retention: 10 * time.Second})
 		require.NoError(t, err)
@@ -117,7 +117,7 @@ func TestReplayAppliesARetriedMessageAfterTheRetention(t *testing.T) {
 }
 
 func TestIncompleteReplayReturnsAnError(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, letters := f.Consumer("c"), sourcetest.NewTarget(t)
 		letters.Publish("m", 3, copyFor("c"))
 
@@ -147,7 +147,7 @@ func TestIncompleteReplayReturnsAnError(t *testing.T) {
 }
 
 func TestReplayNeedsTheRecordThatCausedADeadLetter(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, letters := f.Consumer("c"), sourcetest.NewTarget(t)
 		_, err := f.Inbox().DeclareConsumer(t.Context(), "c", Spans{Retention: 10 * time.Second})
 		require.NoError(t, err)
@@ -171,7 +171,7 @@ func TestReplayNeedsTheRecordThatCausedADeadLetter(t *testing.T) {
 }
 
 func TestReplayStopsBeforeAnOutageMakesEverythingUncertain(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, letters := f.Consumer("c", WithExternal(0)), sourcetest.NewTarget(t)
 		letters.Publish("m", 12, copyFor("c"))
 		for _, step := range []struct {
@@ -193,7 +193,7 @@ func TestReplayStopsBeforeAnOutageMakesEverythingUncertain(t *testing.T) {
 }
 
 func TestReplayReportsADeadLetterThatItCouldNotRemove(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		letters := sourcetest.NewTarget(t)
 		letters.Publish("m", 2, copyFor("c"))
 		letters.Fault = func(_ context.Context, call, _ string) error { return map[string]error{"ack": errInjected}[call] }

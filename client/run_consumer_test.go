@@ -29,7 +29,7 @@ func runUntilEmpty(t *testing.T, c *Consumer, source *sourcetest.Broker, h Handl
 
 func TestRunAppliesDuplicatesOnceAfterAnOutage(t *testing.T) {
 	t.Parallel()
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source := sourcetest.New(t)
 		source.Publish("m", 100, Envelope{})
 		source.Publish("m", 100, Envelope{})
@@ -43,7 +43,7 @@ func TestRunAppliesDuplicatesOnceAfterAnOutage(t *testing.T) {
 }
 
 func TestRunProcessesRepublishedDeadLettersAfterOperatorAction(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source, payments := sourcetest.New(t), f.Consumer("payments", WithExternal(0), WithMaxAttempts(2))
 		deliver := func(h Handler) {
 			source.Publish("exhausted", 1, Envelope{})
@@ -75,7 +75,7 @@ func TestRunProcessesRepublishedDeadLettersAfterOperatorAction(t *testing.T) {
 }
 
 func TestRunConsumesNoMessagesIfPermissionIsDenied(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		root := f.connect(WithToken(f.addUser("root", &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})))
 		defer root.shutDown()
 		worker := f.connect(WithToken(f.addUser("worker",
@@ -119,7 +119,7 @@ func TestRunChecksConfigurationBeforeOpeningTheSource(t *testing.T) {
 }
 
 func TestRunDeadLettersMessageWithOversizedFingerprint(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source := sourcetest.New(t)
 		source.Publish("long", 1, Envelope{Message: Message{Fingerprint: make([]byte, 65)}})
 		source.Publish("m", 199, Envelope{})

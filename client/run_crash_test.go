@@ -51,7 +51,7 @@ func (f *inboxFixture) restartUntilEmpty(
 func TestRunSetsAsideOnlyTheMessageThatCrashesItsWorker(t *testing.T) {
 	t.Parallel()
 	for mode, want := range map[string]MessageState{"plain": MessageDead, "lease": MessageDead, "external": MessageUncertain} {
-		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			source := sourcetest.New(t)
 			source.Publish("before", 12, Envelope{})
 			source.Publish("poison", 1, Envelope{Message: Message{CorrelationID: "order-7"}})
@@ -83,7 +83,7 @@ func TestRunSetsAsideOnlyTheMessageThatCrashesItsWorker(t *testing.T) {
 func TestRandomCrashesSetNothingAside(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source, random, kills := sourcetest.New(t), rand.New(rand.NewPCG(1, 2)), 0
 		source.Publish("m", 240, Envelope{})
 		// Three crashes during one message's handler look exactly like a poison message, and the
@@ -118,7 +118,7 @@ func TestRandomCrashesSetNothingAside(t *testing.T) {
 }
 
 func TestOnlyRedeliveriesCostAnExtraWrite(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		var calls []string
 		c := f.Consumer("c", WithObserver(func(d Decision) { calls = append(calls, d.Key+" "+d.Call) }))
 		source := sourcetest.New(t)
@@ -134,7 +134,7 @@ func TestOnlyRedeliveriesCostAnExtraWrite(t *testing.T) {
 
 // A consumer without a lease never asked for one, so losing it must not cancel the handler.
 func TestRedeliveredHandlerOutlivesAClusterOutage(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source, runs := sourcetest.New(t), 0
 		source.Publish("m", 1, Envelope{Redelivered: true})
 		runUntilEmpty(t, f.Consumer("c"), source, func(ctx context.Context, w *Work) ([]byte, error) {
@@ -150,7 +150,7 @@ func TestRedeliveredHandlerOutlivesAClusterOutage(t *testing.T) {
 }
 
 func TestRunSetsAsideAMessageThatFailsOnceBeforeEachCrash(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source := sourcetest.New(t)
 		source.Publish("poison", 1, Envelope{})
 		crashes := f.restartUntilEmpty("c", source, func(crash func()) Handler {

@@ -15,7 +15,7 @@ func TestRunHandlesMessagesOfOneEntityInArrivalOrder(t *testing.T) {
 	t.Parallel()
 	for mode, options := range allModes {
 		t.Run(mode, func(t *testing.T) {
-			withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+			withInbox(t, func(t *testing.T, f *inboxFixture) {
 				source, orderKeys := sourcetest.New(t), []string{"", "", "a", "a", "b"}
 				for i := range uint64(20) {
 					source.Publish(fmt.Sprint(i, "-"), 1,

@@ -32,7 +32,7 @@ func TestHeldMessagesUseTheRepairedInput(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+			withInbox(t, func(t *testing.T, f *inboxFixture) {
 				source := sourcetest.New(t)
 				source.Publish("m", 5, Envelope{})
 				forEachMessage := func(call func(context.Context, Inbox, string) (Meta, error)) {
@@ -61,7 +61,7 @@ func TestHeldMessagesUseTheRepairedInput(t *testing.T) {
 }
 
 func TestResultThatWaitedForTheClusterIsDiscardedByAPause(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.Consumer("c").forRun()
 		waiting, other := c.newTask(payment), c.newTask(Message{Key: "other"})
 		waiting.unrecorded = c.newWork(&waiting.message)
@@ -81,7 +81,7 @@ func TestResultThatWaitedForTheClusterIsDiscardedByAPause(t *testing.T) {
 }
 
 func TestResultOfAHandlerThatOutlastsAPauseIsDiscarded(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, price := f.Consumer("c"), int64(1)
 		_, err := c.Handle(t.Context(), payment, func(ctx context.Context, w *Work) ([]byte, error) {
 			w.Txn.Then(OpIncrement("total", price))
@@ -99,7 +99,7 @@ func TestResultOfAHandlerThatOutlastsAPauseIsDiscarded(t *testing.T) {
 }
 
 func TestHandleRunsNoHandlerForAMessageThatItKnowsIsStopped(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, runs := f.Consumer("c"), 0
 		deliver := func() error {
 			return handleOnce(t.Context(), c, payment, func(context.Context, *Work) ([]byte, error) {

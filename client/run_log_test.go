@@ -12,7 +12,7 @@ import (
 )
 
 func TestEveryLogLineAboutAMessageHasItsCorrelationID(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source, failed := sourcetest.New(t), map[string]bool{}
 		source.Fault = func(_ context.Context, call, _ string) (err error) {
 			source.Locked(func() {
@@ -36,7 +36,7 @@ func TestEveryLogLineAboutAMessageHasItsCorrelationID(t *testing.T) {
 }
 
 func TestRunLogsAClusterOutage(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source := sourcetest.New(t)
 		source.Publish("m", 2, Envelope{OrderKey: "k"})
 		runUntilEmpty(t, f.Consumer("c"), source, func(ctx context.Context, w *Work) ([]byte, error) {
@@ -54,7 +54,7 @@ func TestRunLogsAClusterOutage(t *testing.T) {
 }
 
 func TestHeadersReachTheHandlerWithoutChangingTheFingerprint(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source := sourcetest.New(t)
 		for _, trace := range []string{"first", "second"} {
 			source.Publish("m", 1, Envelope{OrderKey: "k",

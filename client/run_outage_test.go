@@ -34,7 +34,7 @@ func TestOutageLongerThanTheAttemptBudget(t *testing.T) {
 		"RetryLater, nothing sent": {consumer: allModes["no window"], err: RetryLater(unsent)},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+			withInbox(t, func(t *testing.T, f *inboxFixture) {
 				source, down := sourcetest.New(t), sourcetest.DownFor(3*time.Second, test.err)
 				source.Publish("m", 5, Envelope{})
 				runUntilEmpty(t, f.Consumer("c", append([]ConsumerOption{fast}, test.consumer...)...), source,
@@ -50,7 +50,7 @@ func TestOutageLongerThanTheAttemptBudget(t *testing.T) {
 }
 
 func TestHandleDoesNotCountRetryLater(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for _, mode := range []string{"plain", "lease", "external"} {
 			c := f.Consumer(mode, append([]ConsumerOption{WithMaxAttempts(1)}, allModes[mode]...)...)
 			for i := range 4 {

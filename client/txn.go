@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"google.golang.org/protobuf/proto"
 
@@ -47,8 +48,13 @@ func (t *Txn) Merge(more *kvoncev1.Txn) *Txn {
 	return t
 }
 
+var errEmptyOp = errors.New("an operation is empty; create it with a function such as OpPut")
+
 func (t *Txn) append(list []*kvoncev1.Op, ops []Op) []*kvoncev1.Op {
 	for _, o := range ops {
+		if o == (Op{}) { // A node could not tell it from an operation of a later version.
+			o.invalid = errEmptyOp
+		}
 		list, t.invalid = append(list, o.pb), cmp.Or(t.invalid, o.invalid)
 	}
 	return list

@@ -13,8 +13,7 @@ import (
 //
 //	_, err := inbox.IfVersion(d.Version).Retry(ctx, d)
 //
-// Versions require feature level 4, and are empty below it. An empty version makes a verdict return
-// [ErrInvalid], so that a condition is never dropped by mistake.
+// An empty version makes a verdict return [ErrInvalid], so that a condition is never dropped by mistake.
 func (x Inbox) IfVersion(version string) Inbox {
 	x.version, x.conditional = version, true
 	return x
@@ -24,19 +23,11 @@ func (x Inbox) IfVersion(version string) Inbox {
 func (x Inbox) verdict(op string, m *kvoncev1.InboxCall) (command, error) {
 	if x.conditional {
 		if x.version == "" || !utf8.ValidString(x.version) {
-			return command{}, invalidField(op, "the version is empty or not valid UTF-8; versions require feature level 4")
+			return command{}, invalidField(op, "the version is empty or not valid UTF-8")
 		}
 		if !m.RequireVersion(x.version) {
 			return command{}, invalidField(op, "this call cannot be conditional on a version")
 		}
 	}
 	return command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}}, nil
-}
-
-// levelOfCall returns the feature level to report if a node does not know the call's kind.
-func levelOfCall(m *kvoncev1.InboxCall) int {
-	if m.GetIfVersion() != nil || m.GetStop() != nil || m.GetUnstop() != nil || m.GetRetryCorrected() != nil {
-		return 4
-	}
-	return 3
 }

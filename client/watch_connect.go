@@ -133,8 +133,7 @@ func (r *watchRound) record(err error) {
 		r.final = err
 	case rejected:
 		r.transient, r.notReady = err, true
-	case errors.Is(err, errWrongCluster), isTLSMismatch(err), code == codes.Unimplemented,
-		code == codes.Unauthenticated, code == codes.PermissionDenied:
+	case errors.Is(err, errWrongCluster), isTLSMismatch(err), code == codes.Unauthenticated, code == codes.PermissionDenied:
 		r.unusable = err
 	default:
 		r.transient = err
@@ -162,8 +161,6 @@ func (w *watcher) finalError(err error) error {
 	case errors.Is(err, errWrongCluster):
 		w.c.watches.recheckCluster()
 		return w.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints")
-	case code == codes.Unimplemented:
-		return w.fail(wireCode(kvoncev1.Code_UNKNOWN_COMMAND), describeWatchFailure(err))
 	case isTLSMismatch(err):
 		return w.fail(CodeUnavailable, "no connection: "+describeWatchFailure(err))
 	default:
@@ -172,9 +169,6 @@ func (w *watcher) finalError(err error) error {
 }
 
 func describeWatchFailure(err error) string {
-	if status.Code(err) == codes.Unimplemented {
-		return "no reachable node supports watches and consistent listings; upgrade the nodes"
-	}
 	// Only the outcome of the error that includes this text applies.
 	text, _, _ := strings.Cut(err.Error(), " (outcome ")
 	return describeConnError(text)

@@ -207,20 +207,6 @@ func TestWatchRereadsTheTokenBeforeFailing(t *testing.T) {
 	})
 }
 
-func TestWatchSkipsNodesThatDoNotSupportWatches(t *testing.T) {
-	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
-		unimplemented := status.Error(codes.Unimplemented, "unknown method Watch")
-		w := f.watch()
-		f.next("n1").end(unimplemented)
-		f.next("n2").start(1).puts(2, "a").end(errDisconnect)
-		w.yields("2 a")
-		for range 3 * maxFatalRounds {
-			f.any().end(unimplemented)
-		}
-		require.ErrorContains(t, w.fails(ErrInvalid), "upgrade the nodes")
-	})
-}
-
 func TestWatchPrefersTheLeader(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		c := f.open(WithEndpoints(watchAddress("n2")))

@@ -160,12 +160,10 @@ func (w *Work) commitGuarded(ctx context.Context, send commitFunc, txn *kvoncev1
 		if !w.RecordFailed {
 			return Receipt{}, err
 		}
-		asElse := record{result: w.result, elseBranch: resp.result().GetFeatureLevel() >= intentLevel}
+		asElse := record{result: w.result, elseBranch: true}
 		resp, err = send(ctx, &kvoncev1.Txn{Compares: current, ThenOps: txn.GetElseOps()}, asElse)
 		if !errors.Is(err, ErrCompareFailed) {
-			receipt := resp.receipt()
-			receipt.Txn.Succeeded = receipt.Duplicate && receipt.Txn.Succeeded // needed below intentLevel
-			return receipt, err
+			return resp.receipt(), err
 		}
 	}
 }

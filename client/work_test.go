@@ -33,7 +33,7 @@ func readModifyWrite(key string, meanwhile func(*Work)) Handler {
 func TestWorkGetPreventsLostUpdates(t *testing.T) {
 	t.Parallel()
 	messages := slow.Size(12, 40) // the reruns grow quadratically
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range localModes {
 			c := f.Consumer(mode, append(options, WithMaxAttempts(1))...)
 			h := readModifyWrite(mode, func(w *Work) {
@@ -53,7 +53,7 @@ func TestWorkGetPreventsLostUpdates(t *testing.T) {
 }
 
 func TestWorkGetDistinguishesFailedComparisonFromLostRace(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.store("k", "v")
 		for mode, options := range localModes {
 			recordFailed, runs := false, 0
@@ -83,7 +83,7 @@ func TestWorkGetDistinguishesFailedComparisonFromLostRace(t *testing.T) {
 }
 
 func TestWorkGetRerunsExternalWorkOnlyWithinIdempotencyWindow(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		var grants []*Grant
 		h := readModifyWrite("k", func(w *Work) {
 			if grants = append(grants, w.Grant); len(grants) == 1 {
@@ -91,7 +91,7 @@ func TestWorkGetRerunsExternalWorkOnlyWithinIdempotencyWindow(t *testing.T) {
 			}
 		})
 		c := f.Consumer("window", externalMode...)
-		require.Equal(t, f.level3, handleOnce(t.Context(), c, payment, h).acked, "below level 3, the lease must expire")
+		require.True(t, handleOnce(t.Context(), c, payment, h).acked)
 		require.True(t, redeliverUntilAcked(t.Context(), c, payment, h).acked)
 		require.Len(t, grants, 2)
 		require.False(t, grants[0].MaybeSent())
@@ -108,7 +108,7 @@ func TestWorkGetRerunsExternalWorkOnlyWithinIdempotencyWindow(t *testing.T) {
 }
 
 func TestWorkGetStopsRerunningTheHandlerWhenCancelled(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		alwaysLoses := readModifyWrite("k", func(*Work) { f.store("k", "rival") })
 		out := handleOnce(within(t, time.Second), f.Consumer("c"), payment, alwaysLoses)
 		require.ErrorIs(t, out.err, context.DeadlineExceeded)
@@ -117,7 +117,7 @@ func TestWorkGetStopsRerunningTheHandlerWhenCancelled(t *testing.T) {
 }
 
 func TestWorkGetCountsTheHandlersOwnDeadlineAsAFailure(t *testing.T) {
-	atBothLevels(t, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for name, timeout := range map[string]time.Duration{"before the read": 0, "during the read": time.Millisecond} {
 			d := f.runTask(name, WithMaxAttempts(1)).attempt(t.Context(), func(_ context.Context, w *Work) ([]byte, error) {
 				f.latency.Store(int64(10 * time.Millisecond))
@@ -131,7 +131,7 @@ func TestWorkGetCountsTheHandlersOwnDeadlineAsAFailure(t *testing.T) {
 }
 
 func TestDuplicateOfGuardedElseBranchGetsTheOriginalResponse(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range allModes {
 			c := f.Consumer(mode, options...)
 			h := readModifyWrite("balance", func(w *Work) {
@@ -160,7 +160,7 @@ func TestWorkGetWarnsOnceIfALostRaceWouldBeUncertain(t *testing.T) {
 		"window":    {"external", Envelope{}, 2, 0},
 		"lease":     {"lease", Envelope{}, 2, 0},
 	} {
-		withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			source := sourcetest.New(t)
 			source.Publish("m", x.count, x.envelope)
 			runUntilEmpty(t, f.Consumer("c", allModes[x.mode]...), source, readModifyWrite("k", func(*Work) {}))
@@ -170,7 +170,7 @@ func TestWorkGetWarnsOnceIfALostRaceWouldBeUncertain(t *testing.T) {
 }
 
 func TestHandlerMayModifyTheBody(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		task := f.Consumer("c", WithLease(shortLease)).forRun().newTask(Message{Key: "k", Body: []byte("a")})
 		var seen []string
 		d := f.finish(task, func(_ context.Context, w *Work) ([]byte, error) {
@@ -186,7 +186,7 @@ func TestHandlerMayModifyTheBody(t *testing.T) {
 }
 
 func TestHandlerThatOverwritesAnUnguardedReadIsWarnedOnce(t *testing.T) {
-	withInbox(t, true, func(t *testing.T, f *inboxFixture) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.store("k", "v")
 		put := OpPut("k", nil)
 		for i, x := range []struct {

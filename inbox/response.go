@@ -59,26 +59,6 @@ func (s Status) Settled() bool {
 	return false
 }
 
-// Aliases kept for backward compatibility.
-const (
-	// Applied is an alias of Processed.
-	//
-	// Deprecated: use Processed.
-	Applied = Processed
-	// DuplicateGone is an alias of DuplicateResultGone.
-	//
-	// Deprecated: use DuplicateResultGone.
-	DuplicateGone = DuplicateResultGone
-	// Busy is an alias of InProgressMessage.
-	//
-	// Deprecated: use InProgressMessage.
-	Busy = InProgressMessage
-	// InDoubt is an alias of UncertainMessage.
-	//
-	// Deprecated: use UncertainMessage.
-	InDoubt = UncertainMessage
-)
-
 // Answer is the response to a call and corresponds to InboxResult in the protocol. The response to
 // the message's transaction is separate; see [Record.Answer].
 type Answer struct {

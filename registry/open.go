@@ -12,11 +12,6 @@ type OpenClient struct {
 	current Client
 }
 
-// Session is an alias for OpenClient.
-//
-// Deprecated: use OpenClient. Elsewhere, "session" means a stream between a client and a node.
-type Session = OpenClient
-
 // Open returns a handle for a client. If the client is not registered or the verifier is wrong, it
 // returns nil and a decision with the reason. Pass that decision to Verdict for each request.
 func (r *Registry) Open(id uint64, verifier Verifier) (*OpenClient, Decision) {

@@ -69,7 +69,7 @@ var (
 	// ErrDead means that the message was permanently rejected and dead-lettered.
 	ErrDead = codes.Sentinel("ErrDead", "message was permanently rejected")
 	// ErrPaused means that an operator has paused the consumer. The error also matches
-	// client.ErrInboxFull, because clients from earlier releases retry on that error.
+	// client.ErrInboxFull, whose code the cluster reports for a pause.
 	ErrPaused = errors.New("consumer is paused")
 	// ErrStopped means that an operator holds the message with client.Inbox.Stop. The error also
 	// matches client.ErrInProgress or, when a lease was not renewed, client.ErrNotExtended.

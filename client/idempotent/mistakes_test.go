@@ -135,10 +135,8 @@ func newSecured(t *testing.T) *secured {
 }
 
 func (s *secured) change(change *kvoncev1.AccessChange) {
-	require.EventuallyWithT(s.t, func(t *assert.CollectT) { // A new cluster has yet to raise its feature level.
-		_, err := s.admin.ChangeAccess(s.t.Context(), change)
-		assert.NoError(t, err)
-	}, time.Minute, 20*time.Millisecond)
+	_, err := s.admin.ChangeAccess(s.t.Context(), change)
+	require.NoError(s.t, err)
 }
 
 func (s *secured) setUser(name string, roles ...string) {

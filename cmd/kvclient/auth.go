@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 
 	"github.com/spf13/pflag"
@@ -154,18 +153,11 @@ func (a *app) showToken(token, user, file string, m client.Meta, err error) erro
 	return a.printResult("OK\n", fields{"id": id, "user": user}, m)
 }
 
-// deniedMessage matches the NOT_ALLOWED message of nodes running 0.3.0 or older. Those nodes report
-// the user name only in the message text.
-var deniedMessage = regexp.MustCompile(`(?s)^user (.+) needs `)
-
 // deniedUser returns the user name from a NOT_ALLOWED error. This is how callers without the
 // "administer" permission learn their own user name.
 func deniedUser(err error) string {
-	if denied, ok := errors.AsType[*client.Error](err); ok && denied.User != "" {
+	if denied, ok := errors.AsType[*client.Error](err); ok {
 		return denied.User
-	}
-	if m := deniedMessage.FindStringSubmatch(errorMessage(err)); m != nil {
-		return m[1]
 	}
 	return ""
 }
@@ -176,7 +168,7 @@ func (a *app) showAuthStatus(rules *kvoncev1.Access, err error) error {
 	on, user := true, ""
 	var rejected error
 	switch {
-	case err == nil, errors.Is(err, client.ErrInvalid): // version 0.1.0 has no authentication
+	case err == nil:
 		on, user = rules.GetEnabled(), a.caller.userIn(rules)
 	case errors.Is(err, client.ErrNotAllowed):
 		user = deniedUser(err)

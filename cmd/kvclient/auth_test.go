@@ -159,29 +159,22 @@ func TestSettingsAcceptUnits(t *testing.T) {
 	run(exitOK, "inbox list mail --state In-Progress --consistency SERIALIZABLE")
 }
 
-func TestAuthStatusOnNodesFromEarlierReleases(t *testing.T) {
+func TestAuthStatusOnANodeOfTheLastRelease(t *testing.T) {
 	slow.Test(t)
-	for _, version := range slow.OldestAndNewest(released.Versions) {
-		t.Run(version, func(t *testing.T) {
-			programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))
-			if errors.Is(err, released.ErrNoHistory) {
-				t.Skip(err)
-			}
-			require.NoError(t, err)
-			run := newConsole(t, startOneNode(t, localcluster.Config{Binary: programs.Node})...)
-			require.JSONEq(t, `{"enabled":false,"user":""}`, run(exitOK, "auth status --json"))
-			if released.Levels[version] < 2 {
-				return // this release does not support authentication
-			}
-			run(exitOK, "auth enable --save-token root.token")
-			run(exitOK, "user set anna", asRoot)
-			run(exitOK, "token create anna --save-token anna.token", asRoot)
-			for _, user := range []string{"root", "anna"} {
-				require.Regexp(t, "enabled\nuser +"+user, run(exitOK, "auth status --token-file "+user+".token"))
-			}
-			require.Contains(t, run(exitNotAllowed, "status"), "no token was given")
-		})
+	programs, err := released.Build(t.Context(), released.Latest, clustertest.TempDir(t))
+	if errors.Is(err, released.ErrNoHistory) {
+		t.Skip(err)
 	}
+	require.NoError(t, err)
+	run := newConsole(t, startOneNode(t, localcluster.Config{Binary: programs.Node})...)
+	require.JSONEq(t, `{"enabled":false,"user":""}`, run(exitOK, "auth status --json"))
+	run(exitOK, "auth enable --save-token root.token")
+	run(exitOK, "user set anna", asRoot)
+	run(exitOK, "token create anna --save-token anna.token", asRoot)
+	for _, user := range []string{"root", "anna"} {
+		require.Regexp(t, "enabled\nuser +"+user, run(exitOK, "auth status --token-file "+user+".token"))
+	}
+	require.Contains(t, run(exitNotAllowed, "status"), "no token was given")
 }
 
 func TestAuthEnableExplainsARedirectedOutput(t *testing.T) {

@@ -137,7 +137,7 @@ func checkWorkload(w capacity.Workload) error {
 }
 
 func (a *app) printPlan(w capacity.Workload, p capacity.Plan) error {
-	clusters, notes := p.Clusters(fsm.FeatureLevel), planNotes(w, p)
+	clusters, notes := p.Clusters(), planNotes(w, p)
 	reserved := capacity.Cluster{}.Need(capacity.Member{}, w).Disk
 	if a.output == "json" {
 		f := fields{"messages_per_second": w.PerSecond, "retention_ms": w.Retention.Milliseconds(), "records": p.Records,
@@ -252,14 +252,12 @@ func evidenceFor(records float64) string {
 // planNotes describes each limit and measurement that a plan exceeds.
 func planNotes(w capacity.Workload, p capacity.Plan) []string {
 	notes := []string{}
-	if n := p.Clusters(fsm.FeatureLevel); n > 1 {
+	if n := p.Clusters(); n > 1 {
 		notes = append(notes, fmt.Sprintf("With headroom, this exceeds one cluster's limit of %s records, %s or %s entities. "+
 			"Shorten a retention, or divide the messages among %s clusters.",
 			capacity.Count(float64(fsm.InboxRecords.MaxAt(fsm.FeatureLevel))),
 			approximateSize(fsm.InboxBytes.MaxAt(fsm.FeatureLevel)),
 			capacity.Count(float64(fsm.InboxEntities.MaxAt(fsm.FeatureLevel))), capacity.Count(n)))
-	} else if p.Clusters(fsm.GenerationsLevel-1) > 1 {
-		notes = append(notes, fmt.Sprintf("These quotas require feature level %d.", fsm.GenerationsLevel))
 	}
 	if p.Records > capacity.MeasuredRecords {
 		notes = append(notes, fmt.Sprintf("This is an extrapolation: %s records were measured, and %s were emulated.",

@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
@@ -36,7 +35,7 @@ func fitFor(t *testing.T, env []string, flags ...string) (f printedFit) {
 }
 
 func TestCapacityMeasuresRecordsAndRaisesQuotas(t *testing.T) {
-	in := startIncident(t, fsm.FeatureLevel)
+	in := startIncident(t)
 	run := func(args ...string) result { return kvclientWithEnv(in.env, "", args...) }
 	require.Equal(t, exitOK, run("settings", "set", "inbox_records=2000", "inbox_bytes=8TiB", "inbox_entities=1500").code)
 	require.False(t, fitFor(t, in.env).Measured)
@@ -67,7 +66,7 @@ func TestCapacityMeasuresRecordsAndRaisesQuotas(t *testing.T) {
 }
 
 func TestCapacityIgnoresABenchmarksRecords(t *testing.T) {
-	in := startIncident(t, fsm.FeatureLevel)
+	in := startIncident(t)
 	r := kvclientWithEnv(in.env, "", "bench", "inbox", "--ops", fmt.Sprint(2*minSample), "--warm-up=0s", "--keys=10")
 	require.Equal(t, exitOK, r.code, r.stderr)
 	require.False(t, fitFor(t, in.env).Measured)

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/server/capacity"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
@@ -52,7 +51,7 @@ func TestCapacityPageMatchesTheCommand(t *testing.T) {
 
 func TestCapacityNamesTheLimitsThatAPlanExceeds(t *testing.T) {
 	require.Empty(t, planFor(t, "--rate=10/s").Notes)
-	require.Regexp(t, "feature level 5.*extrapolation", planFor(t, "--rate=1000/s").Notes)
+	require.Regexp(t, "extrapolation", planFor(t, "--rate=1000/s").Notes)
 	require.Regexp(t, `^\[The rate exceeds`, planFor(t, "--rate=50k/s", "--retention=1m").Notes)
 
 	p := planFor(t, "--rate=2000/s", "--retention=30d")
@@ -97,7 +96,7 @@ func TestPlanCoversHTTPKeysAndEntities(t *testing.T) {
 
 // The larger plan has more than 2^32 records.
 func TestPlannedQuotasCanBeSet(t *testing.T) {
-	in := startIncident(t, fsm.FeatureLevel)
+	in := startIncident(t)
 	for _, rate := range []string{"1/week", "3000/s"} {
 		p := planFor(t, "--rate", rate)
 		r := kvclientWithEnv(in.env, "", strings.Fields(p.Command)[1:]...)
@@ -107,13 +106,4 @@ func TestPlannedQuotasCanBeSet(t *testing.T) {
 			require.Regexp(t, fmt.Sprintf(`\n%s +%d `, name, p.Settings[name]), list)
 		}
 	}
-}
-
-func TestQuotaAboveTheMaximumOfAHeldLevelNamesTheRemedy(t *testing.T) {
-	in := startIncident(t, 4)
-	r := kvclientWithEnv(in.env, "", "settings", "set", "inbox_records=2000000000")
-	require.Equal(t, exitUsage, r.code)
-	require.Regexp(t, "at most 1000000000 below feature level 5.*'kvclient status' shows", r.stderr)
-	require.Contains(t, kvclientWithEnv(in.env, "", "status").stdout, "--hold-feature-level 0")
-	require.Regexp(t, `\ninbox_records .* 1000000000 +count`, kvclientWithEnv(in.env, "", "settings").stdout)
 }

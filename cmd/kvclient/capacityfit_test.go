@@ -140,7 +140,7 @@ func TestByteQuotasFitTheSmallestDiskUntilRecordsAreMeasured(t *testing.T) {
 	fit := mustFit(t, s)
 	for _, name := range []string{"inbox_bytes", "inbox_consumer_bytes"} {
 		quota := float64(byName(fit.raises)[name])
-		withLargeResults := capacity.Disk(capacity.Archive(fsm.FeatureLevel, quota/2400, quota), 0)
+		withLargeResults := capacity.Disk(capacity.Archive(quota/2400, quota), 0)
 		require.Less(t, withLargeResults, disk, name)
 		require.Greater(t, withLargeResults, 0.8*disk, name)
 	}
@@ -165,11 +165,11 @@ func TestHardwareFromAnEstimateFitsItsRate(t *testing.T) {
 
 func TestSizingRequiresEveryMember(t *testing.T) {
 	for want, change := range map[string]func(*nodeStatus){
-		"n2 is unreachable":                  func(s *nodeStatus) { s.response, s.err = nil, errors.New("refused") },
-		"n2 (version 0.5.0) reports no size": func(s *nodeStatus) { s.response.Sizing, s.response.Version = nil, "0.5.0" },
-		"reports no size":                    func(s *nodeStatus) { s.response.Storage.DiskTotalBytes = 0 },
-		"is in a different cluster":          func(s *nodeStatus) { s.response.Incarnation = []byte("b") },
-		"requires the monitor permission":    func(s *nodeStatus) { s.response.Restricted = true },
+		"n2 is unreachable":               func(s *nodeStatus) { s.response, s.err = nil, errors.New("refused") },
+		"n2 reports no size":              func(s *nodeStatus) { s.response.Sizing = nil },
+		"reports no size":                 func(s *nodeStatus) { s.response.Storage.DiskTotalBytes = 0 },
+		"is in a different cluster":       func(s *nodeStatus) { s.response.Incarnation = []byte("b") },
+		"requires the monitor permission": func(s *nodeStatus) { s.response.Restricted = true },
 	} {
 		all := []nodeStatus{{id: "n1", response: sizedNode("n1", 8e9, 100e9)}, {id: "n2", response: sizedNode("n2", 8e9, 100e9)}}
 		change(&all[1])

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// sizeWait is how long a new cluster gets to measure itself and reach its feature level.
+	// sizeWait is how long a new cluster gets to measure itself.
 	sizeWait                   = 2 * time.Second
 	codeNotAllowed client.Code = "NOT_ALLOWED"
 	// hostMemoryShare is the part of a machine's memory that nodes use by default.
@@ -110,13 +110,9 @@ func whyNotThroughAnother(all []nodeStatus, id string) string {
 func checkSizes(statuses []*kvoncev1.StatusResponse) error {
 	for _, s := range statuses {
 		if s.GetSizing().GetMemoryLimitBytes() == 0 || s.GetStorage().GetDiskTotalBytes() == 0 {
-			return cannotSize(codeDegraded, "%s (version %s) reports no size; upgrade it, wait until it has caught up, "+
-				"or check that its backup directories respond", s.GetNodeId(), s.GetVersion())
+			return cannotSize(codeDegraded, "%s reports no size; wait until it has caught up, "+
+				"or check that its backup directories respond", s.GetNodeId())
 		}
-	}
-	if level := statuses[0].GetFeatureLevel(); level < fsm.GenerationsLevel {
-		return cannotSize(codeDegraded, "sizing requires feature level %d, but the cluster is at level %d; "+
-			"start all members, without --hold-feature-level", fsm.GenerationsLevel, level)
 	}
 	return nil
 }

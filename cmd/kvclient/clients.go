@@ -18,8 +18,7 @@ import (
 
 var clientsCommand = &command{
 	name: "clients", summary: "List the registered clients, show one, or expire some.",
-	details: "-o table adds the USER column. It is - for a client that registered without authentication\n" +
-		"or below feature level 4.",
+	details:  "-o table adds the USER column. It is - for a client that registered without authentication.",
 	examples: "kvclient clients -o table\nkvclient clients --user batch\n",
 	words:    []string{"show", "expire"}, commands: []*command{clientsShowCommand, clientsExpireCommand},
 	prepare: func(fs *pflag.FlagSet) runner {
@@ -49,7 +48,7 @@ var clientsExpireCommand = &command{
 	},
 }
 
-const noClientMatches = "no registered client matches; see 'kvclient clients -o table', where users appear from feature level 4"
+const noClientMatches = "no registered client matches; see 'kvclient clients -o table'"
 
 // clientFilter selects clients by user and name. An empty field matches every client.
 type clientFilter struct{ user, name string }
@@ -61,8 +60,8 @@ func clientFilterFlags(fs *pflag.FlagSet) *clientFilter {
 	return f
 }
 
-// defaultLockName matches the lock client of a client that was given no name. Older libraries call
-// it "locks", and scripts select it by that name.
+// defaultLockName matches the lock client of a client that was given no name. Scripts select
+// such clients by the name "locks".
 var defaultLockName = regexp.MustCompile(`^[\w.-]+@[\w.-]+:\d+\(locks\)$`)
 
 // processInName matches the result of holderName. Scripts select such clients without the process.

@@ -63,11 +63,7 @@ func consumerRow(c *client.ConsumerSettings) []string {
 		c.RedeliveryHorizon.String(), c.EntityRetention.String(), strconv.FormatBool(c.Paused)}
 	n := c.Counts
 	for _, count := range []uint64{n.Records, n.InProgress, n.Released, n.Uncertain, n.Stopped, n.DeadLetters, n.Bytes} {
-		if n.Known {
-			row = append(row, number(count))
-		} else {
-			row = append(row, emptyPlaceholder)
-		}
+		row = append(row, number(count))
 	}
 	return row
 }
@@ -76,10 +72,9 @@ func consumerFields(c *client.ConsumerSettings) fields {
 	f := fields{"declared": c.Declared, "retention_ms": c.Retention.Milliseconds(), "result_retention_ms": c.ResultRetention.Milliseconds(),
 		"redelivery_horizon_ms": c.RedeliveryHorizon.Milliseconds(), "entity_retention_ms": c.EntityRetention.Milliseconds(),
 		"paused": c.Paused}
-	if n := c.Counts; n.Known {
-		f["counts"] = fields{"records": n.Records, "bytes": n.Bytes, "in_progress": n.InProgress, "released": n.Released,
-			"uncertain": n.Uncertain, "stopped": n.Stopped, "dead_letters": n.DeadLetters}
-	}
+	n := c.Counts
+	f["counts"] = fields{"records": n.Records, "bytes": n.Bytes, "in_progress": n.InProgress, "released": n.Released,
+		"uncertain": n.Uncertain, "stopped": n.Stopped, "dead_letters": n.DeadLetters}
 	f.bytes("name", []byte(c.Name))
 	return f
 }

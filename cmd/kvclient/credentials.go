@@ -94,9 +94,6 @@ func (c *credentials) explain(err error) {
 	case !ok:
 	case errors.Is(failed, client.ErrUnauthenticated):
 		failed.Message = c.whyRejected(failed.Message)
-	case errors.Is(failed, client.ErrNotAllowed) && !c.hasToken() && c.certificate == "":
-		// When a 0.2.0 node denies a status request, it does not report the cause.
-		failed.Message = c.whyRejected(failed.Message)
 	case errors.Is(failed, client.ErrNotAllowed):
 		failed.Message += "; an administrator can grant it (see 'kvclient help role set')"
 	}

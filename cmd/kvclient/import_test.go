@@ -12,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
@@ -58,7 +57,7 @@ func listingOf(prefix string, n, size int) string {
 }
 
 func TestImportReadsPipesAndFiles(t *testing.T) {
-	in := startIncident(t, fsm.FeatureLevel)
+	in := startIncident(t)
 	const keys, size = 15, listBuffer / 10
 	name := filepath.Join(t.TempDir(), "listing")
 	require.NoError(t, os.WriteFile(name, []byte("skip"+listingOf("file", keys, size)), 0o600))

@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
@@ -30,19 +29,13 @@ type incident struct {
 	consumer string
 }
 
-// startIncident starts a node that is held at the given feature level, and waits until it is
-// reached.
-func startIncident(t *testing.T, level uint32) incident {
+func startIncident(t *testing.T) incident {
 	slow.Test(t)
 	t.Parallel()
-	c := clustertest.Start(t, localcluster.Config{Nodes: 1, Flags: []string{fmt.Sprint("--hold-feature-level=", level)}})
+	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
 	opened, err := client.Open(t.Context(), client.WithEndpoints(c.Endpoints()...), client.WithLogger(slog.New(slog.DiscardHandler)))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = opened.Close(context.Background()) })
-	require.Eventually(t, func() bool {
-		s, err := opened.Status(t.Context(), c.Endpoints()[0])
-		return err == nil && s.GetFeatureLevel() == level
-	}, clustertest.ReadyTimeout, 20*time.Millisecond)
 	env := []string{"KVCLIENT_ENDPOINTS=" + c.Endpoints()[0], "KVCLIENT_TIMEOUT=1m"}
 	return incident{t: t, env: env, client: opened, consumer: "payments"}
 }
@@ -96,7 +89,7 @@ func (in incident) deliver(code int, key, body string) {
 }
 
 func TestBulkCommandsOnCluster(t *testing.T) {
-	in := startIncident(t, fsm.FeatureLevel)
+	in := startIncident(t)
 	for name, test := range map[string]func(incident){"retry": retryAll, "interrupt": interruptRetry, "discard": discardReviewed,
 		"resolve": resolveListed, "stop": stopAndResolve, "correct": retryCorrected} {
 		t.Run(name, func(t *testing.T) {
@@ -129,7 +122,7 @@ func retryAll(in incident) {
 	summary := in.json("retry --all")
 	require.Len(t, summary["items"], 4)
 	delete(summary, "items")
-	require.Equal(t, map[string]any{"applied": 1.0, "unconditional": 0.0, "failed": 0.0, "dry_run": false, "complete": true,
+	require.Equal(t, map[string]any{"applied": 1.0, "failed": 0.0, "dry_run": false, "complete": true,
 		"skipped": map[string]any{"already_done": 2.0, "redriven": 1.0, "not_rejected": 1.0}}, summary)
 	in.deliver(exitOK, "a", "a")
 	require.Contains(t, in.ok("discard --all --yes"), "1 discarded, 3 skipped (redriven: 1, retried: 2)\n")
@@ -252,15 +245,4 @@ func retryCorrected(in incident) {
 	for _, flag := range []string{"--corrected", "--corrected-body -"} {
 		require.Contains(t, in.run(exitRejected, "third", "retry completed "+flag).stderr, "another body has completed")
 	}
-}
-
-func TestBulkCommandsBelowFeatureLevel4(t *testing.T) {
-	in := startIncident(t, 3)
-	in.reject("timeout", "a", "b")
-	require.Contains(t, in.run(exitUsage, "", "retry --since 1h").stderr, "feature level 4")
-	require.Contains(t, in.run(exitUsage, "a\tv1\n", "discard --keys-from -").stderr, "feature level 4")
-	require.Equal(t, "a\nb\n", in.ok("dead-letters --key-list"))
-	r := in.run(exitOK, "", "retry --error timeout")
-	require.Equal(t, "2 retried, 0 skipped\n", r.stdout)
-	require.Contains(t, r.stderr, "below feature level 4")
 }

@@ -82,9 +82,6 @@ func (r *bulkReport) finish(s *client.BulkSummary, err error) error {
 	} else if err == nil || r.seen > 0 {
 		r.a.printf("%s\n", r.summary(s))
 	}
-	if s.Unconditional > 0 {
-		r.a.hint("below feature level 4, this command also acts on a message that changed since it was listed")
-	}
 	if r.verb == "retried" && s.Applied > 0 && !r.dryRun {
 		r.a.hint("the keys are readmitted; now replay the messages from the broker's dead-letter queue")
 	}
@@ -105,7 +102,7 @@ func (r *bulkReport) finishJSON(s *client.BulkSummary, complete bool) {
 	if r.printed == 0 {
 		r.a.print(`{"items":[`)
 	}
-	b, _ := json.Marshal(fields{"applied": s.Applied, "unconditional": s.Unconditional, "skipped": s.Skipped,
+	b, _ := json.Marshal(fields{"applied": s.Applied, "skipped": s.Skipped,
 		"failed": s.Failed, "dry_run": r.dryRun, "complete": complete}) // marshaling numbers cannot fail
 	r.a.printf("],%s\n", b[len("{"):])
 }

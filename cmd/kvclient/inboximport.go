@@ -65,7 +65,7 @@ func (a *app) importFile(ctx context.Context, consumer, name string, o inboxfile
 		a.hint("%s", warning)
 	}
 	if len(o.Result) > 0 && !json.Valid(o.Result) {
-		o.OnWarning("--result is not JSON, so older SDKs and the SDKs' SQL inboxes cannot decode it")
+		o.OnWarning("--result is not JSON, so the SDKs' SQL inboxes cannot decode it")
 	}
 	return a.withInbox(ctx, []string{consumer}, func(ctx context.Context, x client.Inbox) error {
 		_, lookup := x.Consumer(ctx, consumer)

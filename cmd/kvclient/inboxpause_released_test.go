@@ -28,14 +28,11 @@ func TestConsumersCanStartPausedOnDataFromOlderReleases(t *testing.T) {
 			// With two voters, both nodes have every acknowledged write.
 			c, stop := clustertest.StartUntil(t, localcluster.Config{Binary: programs.Node, Nodes: 2, Flags: clustertest.Steady()})
 			u, n, backup := newInboxUser(t, c, ""), c.Nodes()[0], filepath.Join(dir, "backup")
-			u.cli(exitOK, "inbox process payments old")
-			if released.Levels[version] < 3 {
-				require.Contains(t, u.run("", "inbox", "pause", "--all").stderr, "upgrade all members")
-			}
-			require.Contains(t, u.cli(exitOK, "inbox consumers").stdout, "payments")
+			old := &binary{t: t, path: programs.Client, endpoints: u.endpoints}
+			old.mustRun("", "inbox", "process", "payments", "old")
 			hasBackups := released.Levels[version] >= 2
 			if hasBackups {
-				u.cli(exitOK, "snapshot save "+backup)
+				old.mustRun("", "snapshot", "save", backup)
 			}
 			stop()
 

@@ -4,9 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -20,7 +18,6 @@ import (
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -106,27 +103,6 @@ func TestShowClientsAndLocks(t *testing.T) {
 		}
 		require.NoError(t, json.Unmarshal([]byte(u.get(path)), &first))
 		require.Equal(t, 301, len(first.Locks)+strings.Count(u.get(first.Next), `"held"`), path)
-	}
-}
-
-func TestOlderNodeCannotShowClientsOrLocks(t *testing.T) {
-	slow.Test(t)
-	t.Parallel()
-	programs, err := released.Build(t.Context(), released.V060, clustertest.TempDir(t)) // the last release without them
-	if errors.Is(err, released.ErrNoHistory) {
-		t.Skip(err)
-	}
-	require.NoError(t, err)
-	c := clustertest.Start(t, localcluster.Config{Binary: programs.Node, Nodes: 1})
-	root := newInboxUser(t, c, strings.TrimSpace(newInboxUser(t, c, "").cli(exitOK, "auth enable").stdout))
-	root.cli(exitOK, "role set monitor --monitor")
-	root.cli(exitOK, "user set monitor monitor")
-	monitor := newInboxUser(t, c, strings.TrimSpace(root.cli(exitOK, "token create monitor").stdout))
-	for _, u := range []*inboxUser{root, monitor} {
-		for command, path := range map[string]string{"locks": "/v1/locks", "clients show 1": "/v1/clients/show?id=1"} {
-			require.Regexp(t, "UNKNOWN_COMMAND.*node n1 .*upgrade it", u.cli(exitUsage, command+" -o json").stderr)
-			require.Contains(t, u.request(http.StatusNotFound, http.MethodGet, path, ""), "NO_SUCH_PATH")
-		}
 	}
 }
 

@@ -161,11 +161,10 @@ func TestCommandsOnACluster(t *testing.T) {
 	}, oneShotTTL/2, 10*time.Millisecond, "one-shot clients close themselves")
 }
 
-// checkIncrementWithMinimum checks that a counter cannot drop below --min. It first waits for the
-// new cluster to reach the feature level that supports --min.
+// checkIncrementWithMinimum checks that a counter cannot drop below --min.
 func (b *binary) checkIncrementWithMinimum() {
 	b.t.Helper()
-	require.Eventually(b.t, func() bool { return b.run("", "incr", "stock", "--by", "5", "--min", "5").code == exitOK }, time.Minute, 50*time.Millisecond)
+	b.mustRun("", "incr", "stock", "--by", "5", "--min", "5")
 	r := b.run("", "incr", "stock", "--by", "-6", "--min", "0")
 	require.Equal(b.t, exitRejected, r.code, r.stderr)
 	require.Contains(b.t, r.stderr, "BELOW_MIN")

@@ -24,16 +24,13 @@ func (r *readFlags) defineConsistency(fs *pflag.FlagSet) {
 	cli.Enum(fs, "consistency", flagValues["--consistency"]...)
 }
 
-// define defines the flags for a read command that does not list keys. Such a command ignores
-// --consistent, but must accept the flag for compatibility.
 func (r *readFlags) define(fs *pflag.FlagSet) {
-	r.defineForListing(fs)
-	fs.Lookup("consistent").Hidden = true
+	r.defineConsistency(fs)
+	fs.DurationVar(&r.maxAge, "max-age", 0, "maximum staleness of a serializable read; 0 for no limit")
 }
 
 func (r *readFlags) defineForListing(fs *pflag.FlagSet) {
-	r.defineConsistency(fs)
-	fs.DurationVar(&r.maxAge, "max-age", 0, "maximum staleness of a serializable read; 0 for no limit")
+	r.define(fs)
 	fs.BoolVar(&r.consistent, "consistent", false, "read all keys at one revision, however many there are")
 }
 

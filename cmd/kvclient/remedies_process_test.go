@@ -79,7 +79,7 @@ func TestRemediesForAFullClientRegistry(t *testing.T) {
 func TestAdministratorsCommandsNeedNoExhaustedResource(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	old, err := released.Build(t.Context(), "7d1fbb7", clustertest.TempDir(t))
+	old, err := released.Build(t.Context(), released.Latest, clustertest.TempDir(t))
 	if errors.Is(err, released.ErrNoHistory) {
 		t.Skip(err)
 	}

@@ -55,7 +55,7 @@ func consumerChanges(name string, current client.ConsumerSettings, next client.S
 	}
 	keys, results := "older message keys are forgotten permanently, so their duplicates take effect again",
 		"older results are deleted"
-	if current.Counts.Known && current.Counts.Records == 0 {
+	if current.Counts.Records == 0 {
 		keys, results = "", ""
 	}
 	add("retention", current.Retention, next.Retention, keys)

@@ -174,10 +174,6 @@ func nodesWhere(all []nodeStatus, matches func(*kvoncev1.StatusResponse) bool) s
 	return strings.Join(list, ", ")
 }
 
-// firstHoldingLevel is the feature level of the first version that can hold a lower level. Earlier
-// releases all report the same version.
-const firstHoldingLevel = 4
-
 // laggingMembers returns the highest feature level that any member supports, and the IDs of the
 // members that do not support it. It omits members that only hold the level, because the nodes
 // report those in a warning, and members that have never reported a version.
@@ -187,7 +183,7 @@ func laggingMembers(members []*kvoncev1.Member) (level uint32, ids []string) {
 	}
 	for _, m := range members {
 		sameBuild := func(o *kvoncev1.Member) bool { return o.GetFeatureLevel() == level && o.GetVersion() == m.GetVersion() }
-		holds := level >= firstHoldingLevel && slices.ContainsFunc(members, sameBuild)
+		holds := slices.ContainsFunc(members, sameBuild)
 		if m.GetFeatureLevel() < level && !holds && m.GetVersion() != "" {
 			ids = append(ids, m.GetId())
 		}

@@ -45,12 +45,13 @@ func TestStatusShowsAQuotaWarningOnceAlthoughTheFiguresDiffer(t *testing.T) {
 
 func TestStatusDoesNotAskToUpgradeANodeThatHoldsTheLevel(t *testing.T) {
 	level, ids := laggingMembers([]*kvoncev1.Member{
-		{Id: "held", Version: "0.4.0", FeatureLevel: 3}, {Id: "new", Version: "0.4.0", FeatureLevel: 4}, {Id: "old", Version: "dev", FeatureLevel: 3}})
-	require.EqualValues(t, 4, level)
+		{Id: "held", Version: "1.0.0", FeatureLevel: 7}, {Id: "new", Version: "1.0.0", FeatureLevel: 8},
+		{Id: "old", Version: "0.10.0", FeatureLevel: 7}})
+	require.EqualValues(t, 8, level)
 	require.Equal(t, []string{"old"}, ids)
 }
 
 func TestMemberThatHasNeverStartedNeedsNoUpgrade(t *testing.T) {
-	_, ids := laggingMembers([]*kvoncev1.Member{{Id: "started", Version: "0.7.0", FeatureLevel: 6}, {Id: "absent"}})
+	_, ids := laggingMembers([]*kvoncev1.Member{{Id: "started", Version: "0.10.0", FeatureLevel: 7}, {Id: "absent"}})
 	require.Empty(t, ids)
 }

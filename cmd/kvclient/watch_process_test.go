@@ -5,7 +5,6 @@ package main
 import (
 	"bufio"
 	"context"
-	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -18,7 +17,6 @@ import (
 
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -101,32 +99,4 @@ func TestWatchCommand(t *testing.T) {
 	w.expectLines("5\treset", "5\tlisted")
 	b.mustRun("", "auth", "enable")
 	require.Equal(t, exitNotAllowed, w.status().ExitStatus())
-}
-
-func TestWatchWithNodeFromEarlierRelease(t *testing.T) {
-	slow.Test(t)
-	dir := clustertest.TempDir(t)
-	programs, err := released.Build(t.Context(), released.V020, dir)
-	if errors.Is(err, released.ErrNoHistory) {
-		t.Skip(err)
-	}
-	require.NoError(t, err)
-	// Node n2 runs the current version, and node n1 runs release 0.2.0.
-	launcher := dir + "/mixed"
-	script := "#!/bin/sh\ncase \"$*\" in *id?n2*) exec " + clustertest.Build(t) + ` "$@";; esac` + "\nexec " + programs.Node + ` "$@"` + "\n"
-	require.NoError(t, os.WriteFile(launcher, []byte(script), 0o700))
-	c := clustertest.Start(t, localcluster.Config{Binary: launcher, Nodes: 2})
-	b := newBinary(t, c)
-	b.env = []string{"KVCLIENT_TIMEOUT=1m"}
-	w := b.startWatch("a", "--list", "--count=1")
-	w.expectLines("0\treset", "0\tlisted")
-	b.mustRun("", "put", "a", "1")
-	w.expectLines("1\tput\ta\t1")
-	require.Zero(t, w.status())
-
-	for _, command := range [][]string{{"watch", "a"}, {"list", "--consistent"}} {
-		r := b.run("", append(command, "--endpoints", c.Endpoints()[0])...)
-		require.Equal(t, exitUsage, r.code, r.stderr)
-		require.Contains(t, r.stderr, "upgrade the nodes")
-	}
 }

@@ -59,7 +59,7 @@ func TestShippedQuotasFitMemoryAndDisk(t *testing.T) {
 
 		// Large results occupy their full size on disk, so in the worst case the archive grows to
 		// inbox_bytes.
-		disk := capacity.Disk(capacity.Archive(fsm.FeatureLevel, 0, quota("inbox_bytes")), resident)
+		disk := capacity.Disk(capacity.Archive(0, quota("inbox_bytes")), resident)
 		usable := 0.9 * shippedNumber(t, name, gib.disk) * (1 << 30)
 		require.Less(t, disk, usable, name)
 		require.NotContains(t, strings.ToLower(shipped(t, name)), "backup-dir", "the estimate leaves no space for backups")

@@ -16,7 +16,5 @@ func TestDescriptorPathsAreQualified(t *testing.T) {
 		require.Equal(t, "kvonce/v1", path.Dir(f.Path()), f.Path())
 		return true
 	})
-	require.Equal(t, "kvonce/v1/admin.proto", File_admin_proto.Path())
-	require.Equal(t, "kvonce/v1/kvonce.proto", File_kvonce_proto.Path())
-	require.Equal(t, "kvonce/v1/peer.proto", File_peer_proto.Path())
+	require.Equal(t, "kvonce/v1/admin.proto", File_kvonce_v1_admin_proto.Path())
 }

@@ -13,10 +13,9 @@ import (
 
 // The measured costs, in bytes. Those per record are for a key of TypicalKeyBytes.
 const (
-	recordDisk         = 100
-	recordDiskUnsealed = 160 // below fsm.GenerationsLevel
-	recordMemory       = 2.2
-	recordFilter       = 2 // the part of recordMemory that the archive's filters take
+	recordDisk   = 100
+	recordMemory = 2.2
+	recordFilter = 2 // the part of recordMemory that the archive's filters take
 
 	baseMemory, baseDisk         = 400e6, 1.5e9
 	residentMemory, residentDisk = 1.5, 3 // per byte of resident data
@@ -63,12 +62,8 @@ func Disk(archive, resident float64) float64 { return baseDisk + residentDisk*re
 
 // Archive returns the disk space, including garbage, of records that count the given bytes against
 // inbox_bytes. It is linear, so it also converts rates of growth.
-func Archive(level uint64, records, counted float64) float64 {
-	stored := float64(recordDisk)
-	if level < fsm.GenerationsLevel {
-		stored = recordDiskUnsealed
-	}
-	return garbageAllowance * (counted - (bareRecord-stored)*records)
+func Archive(records, counted float64) float64 {
+	return garbageAllowance * (counted - (bareRecord-recordDisk)*records)
 }
 
 // Workload is a steady stream of messages, and of HTTP writes with an Idempotency-Key.
@@ -147,7 +142,7 @@ func (w Workload) Plan() Plan {
 		fsm.InboxConsumerRecords: share * messages, fsm.InboxConsumerBytes: share * (messageBytes + smallResponse*messages),
 	}}
 	resident := float64(w.ResidentBytes) + entityBytes*p.Quota(fsm.InboxEntities)
-	memory, archive := Memory(records, resident), Archive(fsm.FeatureLevel, records, messageBytes+keyBytes)
+	memory, archive := Memory(records, resident), Archive(records, messageBytes+keyBytes)
 	p.Memory, p.MemoryUsed = math.Ceil(headroom*(memory-p.Filters)+filterHeadroom*p.Filters), math.Ceil(memory)
 	p.Disk, p.recordDisk = math.Ceil(Disk(archive, resident)), archive/records
 	return p
@@ -175,10 +170,10 @@ func byteUnit(quota float64) float64 {
 	return 1 << 30
 }
 
-// Clusters returns how many clusters of a feature level it takes to hold the plan's quotas.
-func (p Plan) Clusters(level uint64) (n float64) {
+// Clusters returns how many clusters it takes to hold the plan's quotas.
+func (p Plan) Clusters() (n float64) {
 	for _, s := range plannedQuotas {
-		n = max(n, math.Ceil(p.Quota(s)/float64(s.MaxAt(level))))
+		n = max(n, math.Ceil(p.Quota(s)/float64(s.MaxAt(fsm.FeatureLevel))))
 	}
 	return n
 }

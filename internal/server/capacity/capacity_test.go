@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
@@ -23,7 +22,6 @@ func TestManualStatesTheConstants(t *testing.T) {
 	} {
 		require.Contains(t, page, text)
 	}
-	require.Contains(t, doctest.Read(t, "CHANGELOG.md"), fmt.Sprintf("Plan %v bytes of disk", recordDiskUnsealed))
 }
 
 func TestResultsAndLongKeysTakeTheirFullSize(t *testing.T) {
@@ -37,12 +35,11 @@ func TestResultsAndLongKeysTakeTheirFullSize(t *testing.T) {
 	require.InDelta(t, garbageAllowance*1e6, w.Plan().Disk-plain, 1)
 }
 
-func TestTwoBillionRecordsFitOneClusterFromLevel5(t *testing.T) {
+func TestTwoBillionRecordsFitOneCluster(t *testing.T) {
 	w := Workload{PerSecond: 2000, Retention: 1e6 * time.Second}
-	require.EqualValues(t, 1, w.Plan().Clusters(fsm.GenerationsLevel))
-	require.EqualValues(t, 3, w.Plan().Clusters(4))
+	require.EqualValues(t, 1, w.Plan().Clusters())
 	w.ResultBytes = 4096
-	require.EqualValues(t, 2, w.Plan().Clusters(fsm.GenerationsLevel), "inbox_bytes is a limit too")
+	require.EqualValues(t, 2, w.Plan().Clusters(), "inbox_bytes is a limit too")
 }
 
 func TestRoundingKeepsTwoDigits(t *testing.T) {

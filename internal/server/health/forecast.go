@@ -42,7 +42,6 @@ type capacitySample struct {
 	used, projected []Quota
 	entityRetention time.Duration // the longest of any consumer that has entities
 	disk            DiskSpace
-	featureLevel    uint64
 }
 
 func longestEntityRetention(box *inbox.Inbox) (longest time.Duration) {
@@ -139,7 +138,7 @@ func (s capacitySample) archiveGrowth(records, bytes growth, free float64) growt
 		return growth{}
 	}
 	seconds := min(min(records.free, records.expected)/records.perSecond, min(bytes.free, bytes.expected)/bytes.perSecond)
-	perSecond := capacity.Archive(s.featureLevel, records.perSecond, bytes.perSecond)
+	perSecond := capacity.Archive(records.perSecond, bytes.perSecond)
 	return growth{perSecond, free, perSecond * seconds}
 }
 

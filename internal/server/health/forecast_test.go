@@ -43,12 +43,7 @@ func TestForecastSaysWhenAResourceIsFull(t *testing.T) {
 	}{
 		{2 * time.Minute, steadyInbox(12e6, twoWeeks, 10e9), `^\[{inbox_records_filling .* full in 16 hours`},
 		{11 * time.Hour, steadyInbox(12e6, twoWeeks, 10e9), `^\[{inbox_records_full_soon .* full in 5 hours`},
-		{2 * time.Minute, steadyInbox(1e9, twoWeeks, 20e9), `^\[{disk_filling .* full in 5 days`},
-		{2 * time.Minute, func(s uint64) capacitySample { // Sealed generations take less space.
-			sample := steadyInbox(1e9, twoWeeks, 20e9)(s)
-			sample.featureLevel = 5
-			return sample
-		}, `^\[{disk_filling .* full in ([7-9]|1\d) days`},
+		{2 * time.Minute, steadyInbox(1e9, twoWeeks, 20e9), `^\[{disk_filling .* full in ([7-9]|1\d) days`},
 		{66 * time.Minute, func(s uint64) capacitySample { // The traffic starts after an idle hour.
 			return capacitySample{used: oneQuota("inbox_entities", 200*(max(s, 3600)-3600), 250_000), entityRetention: twoWeeks}
 		}, `^\[{inbox_entities_full_soon .* full in 14 minutes`},

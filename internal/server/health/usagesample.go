@@ -85,7 +85,7 @@ func (m *UsageMonitor) sample(disk DiskSpace) (s UsageSample) {
 	s.largest, s.projected = findLargestConsumers(view.Inbox()), m.rates.update(view.Inbox(), now)
 	s.largestOfWorkload, s.RetentionMs = sampleWorkload(view.Inbox())
 	s.EntityRetention = longestEntityRetention(view.Inbox())
-	s.Forecasts = m.trends.update(now, capacitySample{used: usedQuotas(view, s.largest), featureLevel: view.Level(),
+	s.Forecasts = m.trends.update(now, capacitySample{used: usedQuotas(view, s.largest),
 		projected: projectedQuotas(view, s.projected), entityRetention: s.EntityRetention, disk: disk})
 	return s
 }

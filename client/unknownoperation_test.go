@@ -1,0 +1,59 @@
+package client
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// futureOp returns an operation as a later version of the protocol could define it.
+func futureOp() Op {
+	op := &kvoncev1.Op{}
+	op.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 1000, protowire.BytesType), nil))
+	return Op{pb: op}
+}
+
+func TestOperationThatTheNodeDoesNotKnowNamesTheRemedy(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		_, writeErr := f.Txn().Then(futureOp()).Commit(t.Context())
+		_, _, readErr := f.read(t.Context(), "future read", readOptionsOf(nil))
+		for _, err := range []error{writeErr, readErr} {
+			requireNotApplied(t, ErrInvalid, err)
+			require.Regexp(t, "UNKNOWN_COMMAND.*upgrade all members", err)
+		}
+	})
+}
+
+func TestOperationThatTheNodeDoesNotKnowIsNotTheFaultOfTheMessage(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		for mode, options := range localModes {
+			c := f.Consumer(mode, append(options, WithMaxAttempts(1))...)
+			for range 2 {
+				out := handleOnce(t.Context(), c, payment, applying(futureOp()))
+				require.ErrorContains(t, out.err, "UNKNOWN_COMMAND", mode)
+				require.NoError(t, out.dead, mode)
+				require.False(t, out.acked, mode)
+			}
+			f.requireNoFailures(c)
+			require.True(t, handleOnce(t.Context(), c, payment, returning(nil)).acked, mode)
+		}
+	})
+}
+
+func (f *inboxFixture) requireNoFailures(c *Consumer) {
+	record, err := f.Inbox().Message(f.t.Context(), c.name, payment.Key)
+	if err != nil {
+		require.ErrorIs(f.t, err, ErrNotFound)
+	}
+	require.Zero(f.t, record.Failures, c.name)
+}
+
+func TestEmptyOperationIsTheFaultOfTheMessage(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		out := handleOnce(t.Context(), f.Consumer("c", WithMaxAttempts(1)), payment, applying(Op{}))
+		require.ErrorIs(t, out.dead, ErrAttemptsExhausted)
+	})
+}

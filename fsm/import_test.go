@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -21,6 +22,18 @@ func TestImportNeedsLevel6AndNoRegistration(t *testing.T) {
 	w.apply(&Entry{Rise: 6})
 	require.Equal(t, DetailRegistered, responseOf(t, w.request(1, w.register(1), 1, 1, c)).Detail)
 	require.Zero(t, w.s.Inbox().Stats().Records)
+}
+
+// Below level 6, an import is an unknown command, whose items must not count.
+func TestImportedItemsEnlargeTheRemovalBudgetFromLevel6(t *testing.T) {
+	command := &Command{Kind: ImportItems, Calls: slices.Repeat([][]byte{importedKey("m", nil)}, 250)}
+	for level, removed := range map[uint64]uint64{ImportLevel - 1: 2, ImportLevel: 6} {
+		w := worldAt(t, level, Change{RemovalsPerEntry, 2})
+		backlogs["keys"](w)
+		w.time += second
+		w.apply(&Entry{Items: []Item{unregisteredItem(command)}})
+		require.Equal(t, removed, w.s.expired[kindKey], "level %d", level)
+	}
 }
 
 func TestImportDecidesEachItemSeparately(t *testing.T) {

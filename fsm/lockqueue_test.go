@@ -79,6 +79,22 @@ func TestJoiningFailsClearlyIfADataKeyHasTheNextName(t *testing.T) {
 	require.Equal(t, "data", w.value(lockKey("order", 2)))
 }
 
+// Old logs replay at their own level, so level 3 must keep these two results.
+func TestPlainWriteJoinsAQueueAtLevel3(t *testing.T) {
+	w := worldAt(t, protectedQueueLevel-1)
+	revision := w.s.Revision() + 1
+	require.Equal(t, revision, w.run(opCommand(put(lockKey("order", revision), "data"))).Revision)
+	require.Equal(t, LockHeld, w.newOwner(1, minute).do(tryLock("order")).Failure)
+}
+
+func TestJoiningKeepsItsOldFailureAtLevel3(t *testing.T) {
+	w := worldAt(t, protectedQueueLevel-1)
+	w.run(opCommand(put(lockKey("order", 2), "data")))
+	a := w.newOwner(1, minute).do(join("order"))
+	require.Equal(t, InvalidCommand, a.Failure)
+	require.Equal(t, "lock", a.Detail)
+}
+
 // scanQueue computes a queue as clients do, from all keys with the lock's prefix.
 func scanQueue(s *State, name string) (queue []string, unowned int) {
 	start, end := LockRange([]byte(name))

@@ -441,7 +441,7 @@ const (
 	Grant_OPERATE Grant_Right = 3
 	// Changes to members, settings and users. Includes every other permission.
 	Grant_ADMINISTER Grant_Right = 4
-	// Read-only access to metrics, status, clients and settings. Requires feature level 3.
+	// Read-only access to metrics, status, clients and settings.
 	Grant_MONITOR Grant_Right = 5
 )
 
@@ -774,8 +774,8 @@ const (
 	InboxResult_DUPLICATE_RESULT_GONE InboxResult_Status = 3
 	// A different message has the same key. This one was dead-lettered.
 	InboxResult_CONFLICT InboxResult_Status = 4
-	// Another worker holds the grant until until_ms. From feature level 4, that grant may be for
-	// another message of the same entity, or the message may be stopped; see stopped.
+	// Another worker holds the grant until until_ms. That grant may be for another message of the
+	// same entity, or the message may be stopped; see stopped.
 	InboxResult_IN_PROGRESS InboxResult_Status = 5
 	// A message with an equal or higher sequence number was already applied for the entity. This
 	// one is never processed.
@@ -1369,7 +1369,7 @@ type Welcome struct {
 	// Set with WRONG_CLUSTER if this cluster replaces the one in the Hello. Clients of the old
 	// cluster may switch to this one.
 	Succession *Succession `protobuf:"bytes,7,opt,name=succession,proto3" json:"succession,omitempty"`
-	// The node honors Request.forward. Nodes running 0.5.0 or older do not.
+	// The node honors Request.forward.
 	Forwards      bool `protobuf:"varint,8,opt,name=forwards,proto3" json:"forwards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1707,7 +1707,7 @@ type Request struct {
 	Trace []byte `protobuf:"bytes,9,opt,name=trace,proto3" json:"trace,omitempty"`
 	// The caller cannot reach the leader. A follower then forwards the request with the caller's
 	// identity, at most once and in the order of its stream, instead of rejecting it with NOT_LEADER.
-	// It still rejects the request if the leader runs 0.5.0 or older. Reads are never forwarded.
+	// Reads are never forwarded.
 	Forward       bool `protobuf:"varint,10,opt,name=forward,proto3" json:"forward,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2554,13 +2554,12 @@ type Command_ChangeAccess struct {
 type Command_PutEphemeral struct {
 	// Writes a key that is deleted when the registered client that sends it closes or expires. The
 	// put must have no TTL. A later put replaces the key's owner; increments and appends keep it.
-	// Requires feature level 3.
 	PutEphemeral *Put `protobuf:"bytes,11,opt,name=put_ephemeral,json=putEphemeral,proto3,oneof"`
 }
 
 type Command_ExpireClients struct {
 	// These two commands are idempotent, and are accepted only as Request.unregistered, so that
-	// they need no client slot. They require feature level 4.
+	// they need no client slot.
 	ExpireClients *ExpireClients `protobuf:"bytes,12,opt,name=expire_clients,json=expireClients,proto3,oneof"`
 }
 
@@ -2698,7 +2697,7 @@ func (*ResetClockMark) Descriptor() ([]byte, []int) {
 	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{18}
 }
 
-// ChangeAccess changes the access rules atomically. Requires feature level 2.
+// ChangeAccess changes the access rules atomically.
 type ChangeAccess struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Changes       []*AccessChange        `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
@@ -3384,7 +3383,6 @@ func (x *Increment) GetDelta() int64 {
 }
 
 // IncrementWithMin is an Increment that fails with BELOW_MIN if the result would be below min.
-// Requires feature level 2.
 type IncrementWithMin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -3503,7 +3501,6 @@ func (x *Append) GetSuffix() []byte {
 // for an ephemeral key or a key in a lock's queue.
 //
 // In the result, number is 1 if the key was refreshed, and 0 if it is missing or has expired.
-// Requires feature level 7.
 type Refresh struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -3609,7 +3606,6 @@ func (x *Get) GetKey() []byte {
 //
 // In the result, number is the create_revision, which is also the fencing token. kvs has the names
 // of up to 8 keys directly ahead in the queue, and more reports whether others precede them.
-// Requires feature level 3.
 type JoinLock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3672,7 +3668,6 @@ func (x *JoinLock) GetNoWait() bool {
 }
 
 // CheckLock fails the whole transaction with LOCK_LOST unless the key is first in its lock's queue.
-// Requires feature level 3.
 type CheckLock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -3728,7 +3723,7 @@ type WatchRequest struct {
 	AfterRevision uint64            `protobuf:"varint,5,opt,name=after_revision,json=afterRevision,proto3" json:"after_revision,omitempty"`
 	// The longest time without a frame: 250 ms to 60 s, or 0 for 10 s.
 	HeartbeatMs uint32 `protobuf:"varint,6,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
-	// Omit the values from the listing, but not from changes. Nodes running 0.8.0 or older send them.
+	// Omit the values from the listing, but not from changes.
 	KeysOnly      bool `protobuf:"varint,7,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4257,9 +4252,8 @@ type Op_CheckLock struct {
 }
 
 type Op_PutKeepTtl struct {
-	// Replaces the value of a key, and keeps its expiry and its owner. The put must have no TTL. The
-	// whole transaction fails with NOT_FOUND if the key is missing or has expired. Requires feature
-	// level 7.
+	// Replaces the value of a key, and keeps its expiry and its owner. The put must have no TTL.
+	// The whole transaction fails with NOT_FOUND if the key is missing or has expired.
 	PutKeepTtl *Put `protobuf:"bytes,12,opt,name=put_keep_ttl,json=putKeepTtl,proto3,oneof"`
 }
 
@@ -4445,7 +4439,7 @@ type Compare_Exists struct {
 
 type Compare_Number struct {
 	// The value as a decimal int64; a missing key counts as 0. A non-numeric value fails the
-	// transaction with NOT_A_NUMBER, regardless of other comparisons. Requires feature level 2.
+	// transaction with NOT_A_NUMBER, regardless of other comparisons.
 	Number int64 `protobuf:"varint,8,opt,name=number,proto3,oneof"`
 }
 
@@ -4671,7 +4665,6 @@ type Read_Locks struct {
 
 type Read_ReverseRange struct {
 	// Reads the range from its last key to its first. The next page's end is the last key returned.
-	// Nodes running 0.8.0 or older reject it.
 	ReverseRange *Range `protobuf:"bytes,9,opt,name=reverse_range,json=reverseRange,proto3,oneof"`
 }
 
@@ -4892,11 +4885,10 @@ type Response struct {
 	ExpectedSequence uint64 `protobuf:"varint,11,opt,name=expected_sequence,json=expectedSequence,proto3" json:"expected_sequence,omitempty"`
 	// The limit that was exceeded, for codes that have one.
 	Limit uint64 `protobuf:"varint,12,opt,name=limit,proto3" json:"limit,omitempty"`
-	// With INBOX_FULL: the consumer is paused, and no quota is exhausted. A pause has no code of its
-	// own, so that older clients also retry the message.
+	// With INBOX_FULL: the consumer is paused, and no quota is exhausted. A client retries the
+	// message in both cases.
 	Paused bool `protobuf:"varint,13,opt,name=paused,proto3" json:"paused,omitempty"`
-	// With NOT_ALLOWED: the authenticated user who lacks the permission. Nodes running 0.3.0 or older
-	// name the user only in the message.
+	// With NOT_ALLOWED: the authenticated user who lacks the permission.
 	User string `protobuf:"bytes,14,opt,name=user,proto3" json:"user,omitempty"`
 	// Types that are valid to be assigned to Result:
 	//
@@ -5914,8 +5906,6 @@ type InboxCall_Attach struct {
 }
 
 type InboxCall_Release struct {
-	// The calls below require feature level 3. A cluster at a lower level rejects them with
-	// UNKNOWN_COMMAND, or with INVALID_ARGUMENT if its leader runs 0.2.0 or older.
 	Release *Release `protobuf:"bytes,13,opt,name=release,proto3,oneof"`
 }
 
@@ -5932,7 +5922,6 @@ type InboxCall_Resume struct {
 }
 
 type InboxCall_Stop struct {
-	// The calls below require feature level 4, and are rejected in the same way.
 	Stop *Stop `protobuf:"bytes,17,opt,name=stop,proto3,oneof"`
 }
 
@@ -5991,9 +5980,8 @@ func (*InboxCall_IfVersion) isInboxCall_Kind() {}
 // not fit the response quotas or 256 KiB in all, that message and all later ones are NOT_RUN. So is
 // the rest of a batch that has read and written 8 MiB of values.
 //
-// An invalid or denied message, a full disk or excess size rejects the whole batch. Send its messages
-// singly then. Requires feature level 5; a cluster at a lower level rejects it with UNKNOWN_COMMAND,
-// and a node of an older release with INVALID_ARGUMENT.
+// An invalid or denied message, a full disk or excess size rejects the whole batch. Send its
+// messages singly then.
 type ProcessBatch struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Consumer []byte                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
@@ -6116,10 +6104,9 @@ type Delivery struct {
 	// it is omitted, the response to the first conflict sets wants_payload.
 	Payload      []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
 	PayloadBytes uint64 `protobuf:"varint,6,opt,name=payload_bytes,json=payloadBytes,proto3" json:"payload_bytes,omitempty"`
-	// The sequence of 0 may be an omission. If another message of the entity was applied with sequence
-	// 0, the status is STALE with same_sequence, but the message can still run with a higher sequence.
-	// Set it only after the cluster has reported feature level 6: an older node ignores the field, so
-	// a newer one would not recognize the request's retry.
+	// The sequence of 0 may be an omission. If another message of the entity was applied with
+	// sequence 0, the status is STALE with same_sequence, but the message can still run with a higher
+	// sequence.
 	SequenceUnset bool `protobuf:"varint,7,opt,name=sequence_unset,json=sequenceUnset,proto3" json:"sequence_unset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6214,7 +6201,7 @@ type Process struct {
 	// comparison changes nothing.
 	RecordFailed bool `protobuf:"varint,4,opt,name=record_failed,json=recordFailed,proto3" json:"record_failed,omitempty"`
 	// then_ops holds the else branch of a transaction whose comparisons have failed, so succeeded is
-	// false in the response and for duplicates. Requires feature level 6, like sequence_unset.
+	// false in the response and for duplicates.
 	ElseBranch    bool `protobuf:"varint,5,opt,name=else_branch,json=elseBranch,proto3" json:"else_branch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6300,7 +6287,7 @@ type Begin struct {
 	SpanMs   uint64 `protobuf:"varint,5,opt,name=span_ms,json=spanMs,proto3" json:"span_ms,omitempty"`
 	// The worker runs no other message during this grant, so if the grant is lost, this message is
 	// the likely cause; see MessageRecord.crashes. Set it only after a grant has reported
-	// lost_grants. Below feature level 4, it is rejected in a Write and otherwise ignored.
+	// lost_grants.
 	Alone         bool `protobuf:"varint,6,opt,name=alone,proto3" json:"alone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6527,8 +6514,8 @@ type Abandon struct {
 	NotSent bool `protobuf:"varint,2,opt,name=not_sent,json=notSent,proto3" json:"not_sent,omitempty"`
 	// Reject the message permanently and dead-letter it.
 	GiveUp bool `protobuf:"varint,3,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
-	// Why the attempt failed; at most 1,024 bytes. From feature level 3, a non-empty reason counts as
-	// a failure and becomes the message's last error.
+	// Why the attempt failed; at most 1,024 bytes. A non-empty reason counts as a failure and becomes
+	// the message's last error.
 	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	Payload       []byte `protobuf:"bytes,5,opt,name=payload,proto3" json:"payload,omitempty"`
 	PayloadBytes  uint64 `protobuf:"varint,6,opt,name=payload_bytes,json=payloadBytes,proto3" json:"payload_bytes,omitempty"`
@@ -6800,8 +6787,8 @@ func (x *Spans) GetEntityRetentionMs() uint64 {
 	return 0
 }
 
-// SetConsumer declares a consumer's retention periods. Omit spans to restore the defaults. From
-// feature level 6, a period of 0 does not shorten the retention of keys or a separate one of entities.
+// SetConsumer declares a consumer's retention periods. Omit spans to restore the defaults. A period
+// of 0 does not shorten the retention of keys or a separate one of entities.
 type SetConsumer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Spans         *Spans                 `protobuf:"bytes,1,opt,name=spans,proto3" json:"spans,omitempty"`
@@ -7494,15 +7481,13 @@ type InboxResult struct {
 	// For Redrive: the stored payload, and its size before truncation.
 	Payload      []byte `protobuf:"bytes,9,opt,name=payload,proto3" json:"payload,omitempty"`
 	PayloadBytes uint64 `protobuf:"varint,10,opt,name=payload_bytes,json=payloadBytes,proto3" json:"payload_bytes,omitempty"`
-	// See the fields of the same names in MessageRecord. These are the values after this call. Set
-	// from feature level 3.
+	// See the fields of the same names in MessageRecord. These are the values after this call.
 	Failures  uint64 `protobuf:"varint,11,opt,name=failures,proto3" json:"failures,omitempty"`
 	MaybeSent bool   `protobuf:"varint,12,opt,name=maybe_sent,json=maybeSent,proto3" json:"maybe_sent,omitempty"`
 	// This call made the message stale, and its sequence number equals that of the applied message.
-	// Set from feature level 3.
 	SameSequence bool `protobuf:"varint,13,opt,name=same_sequence,json=sameSequence,proto3" json:"same_sequence,omitempty"`
-	// With GRANTED or wants_payload: the cluster's feature level and its inbox_payload_bytes setting.
-	// Nodes running 0.2.0 or older omit them. Nodes after 0.5.0 also set them with COMPARE_FAILED.
+	// With GRANTED, COMPARE_FAILED or wants_payload: the cluster's feature level and its
+	// inbox_payload_bytes setting.
 	FeatureLevel uint32  `protobuf:"varint,14,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	PayloadLimit *uint64 `protobuf:"varint,15,opt,name=payload_limit,json=payloadLimit,proto3,oneof" json:"payload_limit,omitempty"`
 	// With GRANTED: see the fields of the same names in MessageRecord. They include the grant that
@@ -7510,10 +7495,9 @@ type InboxResult struct {
 	LostGrants uint64 `protobuf:"varint,16,opt,name=lost_grants,json=lostGrants,proto3" json:"lost_grants,omitempty"`
 	Crashes    uint64 `protobuf:"varint,17,opt,name=crashes,proto3" json:"crashes,omitempty"`
 	// With IN_PROGRESS or NOT_EXTENDED: an operator has stopped the message. With IN_PROGRESS,
-	// until_ms is then only a suggested time for the next attempt. A stop has no status of its own,
-	// so that older clients also wait.
+	// until_ms is then only a suggested time for the next attempt.
 	Stopped bool `protobuf:"varint,18,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	// With DUPLICATE: the result comes from an operator's verdict. Set from feature level 6.
+	// With DUPLICATE: the result comes from an operator's verdict.
 	Resolved      bool `protobuf:"varint,19,opt,name=resolved,proto3" json:"resolved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7844,12 +7828,11 @@ type InboxRead_Stats struct {
 }
 
 type InboxRead_Stopped struct {
-	// Nodes running 0.3.0 or older reject this query with INVALID_ARGUMENT.
 	Stopped *ListStopped `protobuf:"bytes,7,opt,name=stopped,proto3,oneof"`
 }
 
 type InboxRead_Export struct {
-	// These two queries require the operate permission. Nodes running 0.5.0 or older reject them.
+	// These two queries require the operate permission.
 	Export *ExportItems `protobuf:"bytes,8,opt,name=export,proto3,oneof"`
 }
 
@@ -8096,8 +8079,7 @@ func (x *ListDeadLetters) GetFilter() *InboxFilter {
 
 // InboxFilter selects the messages or dead letters that match all of its nonzero fields. A node
 // examines a bounded number of items per page, so a page may be short or empty although more
-// follow: continue from InboxView.next. Nodes running 0.3.0 or older ignore the filter, so check
-// InboxView.filtered.
+// follow: continue from InboxView.next.
 type InboxFilter struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	KeyPrefix []byte                 `protobuf:"bytes,1,opt,name=key_prefix,json=keyPrefix,proto3" json:"key_prefix,omitempty"`
@@ -8109,8 +8091,8 @@ type InboxFilter struct {
 	Reason DeadLetter_Reason `protobuf:"varint,4,opt,name=reason,proto3,enum=kvonce.v1.DeadLetter_Reason" json:"reason,omitempty"`
 	// The minimum cluster time since MessageRecord.since_ms or DeadLetter.last_ms.
 	MinAgeMs uint64 `protobuf:"varint,5,opt,name=min_age_ms,json=minAgeMs,proto3" json:"min_age_ms,omitempty"`
-	// The range of MessageRecord.since_unix_ms or DeadLetter.last_unix_ms; until is exclusive. An item
-	// whose time is unknown does not match. These fields require feature level 4.
+	// The range of MessageRecord.since_unix_ms or DeadLetter.last_unix_ms; until is exclusive. An
+	// item whose time is unknown does not match.
 	SinceUnixMs   uint64 `protobuf:"varint,6,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
 	UntilUnixMs   uint64 `protobuf:"varint,7,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -8414,13 +8396,13 @@ type InboxView struct {
 	// Set with consumers and stats: all consumers are paused, except those resumed by name.
 	AllPaused bool `protobuf:"varint,5,opt,name=all_paused,json=allPaused,proto3" json:"all_paused,omitempty"`
 	// The result of ListStopped, and of GetMessage for a stopped message that has no record. Such a
-	// message has the state STATE_UNSPECIFIED, which older clients do not expect in messages.
+	// message has the state STATE_UNSPECIFIED, which never appears in messages.
 	Stopped []*MessageRecord `protobuf:"bytes,6,rep,name=stopped,proto3" json:"stopped,omitempty"`
 	// The request had a filter, and the node applied it.
 	Filtered bool `protobuf:"varint,10,opt,name=filtered,proto3" json:"filtered,omitempty"`
 	// The cursor for the next page of a filtered listing. Not set on the last page.
 	Next *InboxCursor `protobuf:"bytes,11,opt,name=next,proto3" json:"next,omitempty"`
-	// With a query for consumers: the cluster's feature level. Nodes running 0.5.0 or older omit it.
+	// With a query for consumers: the cluster's feature level.
 	FeatureLevel  uint32       `protobuf:"varint,12,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	Export        *ExportPage  `protobuf:"bytes,13,opt,name=export,proto3" json:"export,omitempty"`
 	ImportCheck   *ImportCheck `protobuf:"bytes,14,opt,name=import_check,json=importCheck,proto3" json:"import_check,omitempty"`
@@ -8561,8 +8543,6 @@ type MessageRecord struct {
 	LastError string `protobuf:"bytes,17,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	// The message is unfinished, and a previous attempt may have had an external side effect.
 	MaybeSent bool `protobuf:"varint,18,opt,name=maybe_sent,json=maybeSent,proto3" json:"maybe_sent,omitempty"`
-	// The fields below are set from feature level 4.
-	//
 	// The number of grants that expired without a release and were taken over, and how many of those
 	// were requested with Begin.alone. Both restart at 0 when the message completes, becomes stale,
 	// is retried or is resolved as not applied.
@@ -8826,8 +8806,8 @@ type DeadLetter struct {
 	Retried bool `protobuf:"varint,13,opt,name=retried,proto3" json:"retried,omitempty"`
 	// The idempotency key that a handler of this message sends to downstream systems.
 	DownstreamKey string `protobuf:"bytes,30,opt,name=downstream_key,json=downstreamKey,proto3" json:"downstream_key,omitempty"`
-	// An opaque value for IfVersion, set from feature level 4. It changes when the message is
-	// rejected again, retried or redriven, but not on a redelivery or when a payload is attached.
+	// An opaque value for IfVersion. It changes when the message is rejected again, retried or
+	// redriven, but not on a redelivery or when a payload is attached.
 	Version string `protobuf:"bytes,14,opt,name=version,proto3" json:"version,omitempty"`
 	// The fingerprint of the corrected body that RetryCorrected admitted in place of this one.
 	ReplacedBy []byte `protobuf:"bytes,15,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
@@ -9011,8 +8991,7 @@ type Consumer struct {
 	// The retention periods were set with SetConsumer.
 	Declared bool `protobuf:"varint,3,opt,name=declared,proto3" json:"declared,omitempty"`
 	// The consumer is paused, by name or together with all others.
-	Paused bool `protobuf:"varint,4,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Not set by nodes running 0.2.0 or older.
+	Paused        bool            `protobuf:"varint,4,opt,name=paused,proto3" json:"paused,omitempty"`
 	Counts        *ConsumerCounts `protobuf:"bytes,5,opt,name=counts,proto3" json:"counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9318,8 +9297,7 @@ func (x *InboxStats) GetStopped() uint64 {
 type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The member to describe; empty for the node that receives the request. That node fetches another
-	// member's status over the Raft port, which requires the MONITOR permission. Nodes running 0.5.0
-	// or older ignore this field and describe themselves.
+	// member's status over the Raft port, which requires the MONITOR permission.
 	NodeId        string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9514,13 +9492,12 @@ type StatusResponse struct {
 	// Conditions that need an operator's attention, although the node may be ready.
 	Warnings []*Warning `protobuf:"bytes,34,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The number of duplicates that this node has detected since it started: those counted in
-	// replayed, plus HTTP replays and duplicate messages. Each response counts once. Nodes running
-	// 0.2.0 or older report 0.
+	// replayed, plus HTTP replays and duplicate messages. Each response counts once.
 	Duplicates uint64 `protobuf:"varint,35,opt,name=duplicates,proto3" json:"duplicates,omitempty"`
 	// In a restricted status, why authentication failed. Empty if the caller only lacks the
 	// permission.
 	AuthenticationError string `protobuf:"bytes,36,opt,name=authentication_error,json=authenticationError,proto3" json:"authentication_error,omitempty"`
-	// Not set while the node is starting, or by nodes running 0.2.0 or older.
+	// Not set while the node is starting.
 	Storage *Storage `protobuf:"bytes,37,opt,name=storage,proto3" json:"storage,omitempty"`
 	// When this node's TLS certificate expires, in Unix milliseconds; 0 if it has none.
 	CertificateExpiryUnixMs int64 `protobuf:"varint,38,opt,name=certificate_expiry_unix_ms,json=certificateExpiryUnixMs,proto3" json:"certificate_expiry_unix_ms,omitempty"`
@@ -9530,12 +9507,10 @@ type StatusResponse struct {
 	BackupEveryMs uint64 `protobuf:"varint,40,opt,name=backup_every_ms,json=backupEveryMs,proto3" json:"backup_every_ms,omitempty"`
 	// Not set if this node runs without --backup-to.
 	ContinuousBackup *ContinuousBackup `protobuf:"bytes,41,opt,name=continuous_backup,json=continuousBackup,proto3" json:"continuous_backup,omitempty"`
-	// Not set by nodes running 0.4.0 or older.
-	BackupAgreement *BackupAgreement `protobuf:"bytes,42,opt,name=backup_agreement,json=backupAgreement,proto3" json:"backup_agreement,omitempty"`
-	// Not set until the node has caught up and measured itself, or by nodes running 0.5.0 or older.
+	BackupAgreement  *BackupAgreement  `protobuf:"bytes,42,opt,name=backup_agreement,json=backupAgreement,proto3" json:"backup_agreement,omitempty"`
+	// Not set until the node has caught up and measured itself.
 	Sizing *Sizing `protobuf:"bytes,43,opt,name=sizing,proto3" json:"sizing,omitempty"`
-	// Like the count in writes, but each message of a batch counts. Nodes running 0.5.0 or older
-	// report 0.
+	// Like the count in writes, but each message of a batch counts.
 	WriteCount    uint64 `protobuf:"varint,44,opt,name=write_count,json=writeCount,proto3" json:"write_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9897,7 +9872,7 @@ type Sizing struct {
 	LocalBackupRetentionMs uint64 `protobuf:"varint,7,opt,name=local_backup_retention_ms,json=localBackupRetentionMs,proto3" json:"local_backup_retention_ms,omitempty"`
 	// The space that both kinds of backup now take on that file system.
 	LocalBackupBytes uint64 `protobuf:"varint,8,opt,name=local_backup_bytes,json=localBackupBytes,proto3" json:"local_backup_bytes,omitempty"`
-	// From 0.8.0, the current usage and retention_ms omit the records of "kvclient bench inbox".
+	// The current usage and retention_ms omit the records of "kvclient bench inbox".
 	Quotas []*QuotaUsage `protobuf:"bytes,9,rep,name=quotas,proto3" json:"quotas,omitempty"`
 	// The consumers' retention, averaged over their records; 0 if they have none.
 	RetentionMs uint64 `protobuf:"varint,10,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
@@ -10181,7 +10156,7 @@ type ContinuousBackup struct {
 	// This node's uploads and failed attempts since it started.
 	UploadedBytes uint64 `protobuf:"varint,10,opt,name=uploaded_bytes,json=uploadedBytes,proto3" json:"uploaded_bytes,omitempty"`
 	Failures      uint64 `protobuf:"varint,11,opt,name=failures,proto3" json:"failures,omitempty"`
-	// This node's --backup-retention. Release 0.4.0 sends neither this field nor those below.
+	// This node's --backup-retention.
 	RetentionMs uint64 `protobuf:"varint,12,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
 	// A hash of this node's --backup-recipient keys. Empty if it has none.
 	RecipientsHash string `protobuf:"bytes,13,opt,name=recipients_hash,json=recipientsHash,proto3" json:"recipients_hash,omitempty"`
@@ -10568,7 +10543,7 @@ type AddMemberRequest struct {
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The host:port of the node's Raft port.
 	RaftAddress string `protobuf:"bytes,2,opt,name=raft_address,json=raftAddress,proto3" json:"raft_address,omitempty"`
-	// Update the address of an existing member. Release 0.1.0 rejects this.
+	// Update the address of an existing member.
 	Moves bool `protobuf:"varint,3,opt,name=moves,proto3" json:"moves,omitempty"`
 	// On a follower, forward the request to the leader instead of rejecting it.
 	Forward       bool `protobuf:"varint,4,opt,name=forward,proto3" json:"forward,omitempty"`
@@ -11714,9 +11689,9 @@ func (x *InboxItem) GetReplacedBy() []byte {
 	return nil
 }
 
-// ImportItems inserts each item unless the inbox has it, and raises the sequences of entities. It is
-// idempotent, and is accepted only as Request.unregistered. InboxResult.result has one byte for each
-// item, which is its Status. Requires feature level 6 and the operate permission.
+// ImportItems inserts each item unless the inbox has it, and raises the sequences of entities. It
+// is idempotent, and is accepted only as Request.unregistered. InboxResult.result has one byte for
+// each item, which is its Status. Requires the operate permission.
 type ImportItems struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Consumer []byte                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`

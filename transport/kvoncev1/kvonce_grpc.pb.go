@@ -42,7 +42,7 @@ type KVClient interface {
 	// Call is the unary form of Session, for simple clients. It runs one request.
 	Call(ctx context.Context, in *CallRequest, opts ...grpc.CallOption) (*CallResponse, error)
 	// Watch streams the changes of a range of keys, in order, and can list the range first. Any node
-	// serves it. Releases 0.1.0 and 0.2.0 do not implement it.
+	// serves it.
 	Watch(ctx context.Context, in *WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchResponse], error)
 }
 
@@ -108,7 +108,7 @@ type KVServer interface {
 	// Call is the unary form of Session, for simple clients. It runs one request.
 	Call(context.Context, *CallRequest) (*CallResponse, error)
 	// Watch streams the changes of a range of keys, in order, and can list the range first. Any node
-	// serves it. Releases 0.1.0 and 0.2.0 do not implement it.
+	// serves it.
 	Watch(*WatchRequest, grpc.ServerStreamingServer[WatchResponse]) error
 	mustEmbedUnimplementedKVServer()
 }

@@ -110,14 +110,12 @@ type PeerHello struct {
 	Confirmed []*PeerConfirmed `protobuf:"bytes,15,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
 	// The node has a certificate, so it stays reachable when the cluster requires TLS.
 	HasCertificate bool `protobuf:"varint,16,opt,name=has_certificate,json=hasCertificate,proto3" json:"has_certificate,omitempty"`
-	// This node's Raft address, and the addresses at which it has reached other nodes. Release 0.1.0
-	// does not send them.
+	// This node's Raft address, and the addresses at which it has reached other nodes.
 	Addresses []*PeerAddress `protobuf:"bytes,17,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	// The IDs of the clusters that this node's cluster replaces (16 bytes each). Nodes that support
-	// feature level 3 send them only after their cluster has committed an entry.
+	// The IDs of the clusters that this node's cluster replaces (16 bytes each). A node sends them
+	// only after its cluster has committed an entry.
 	Replaced [][]byte `protobuf:"bytes,18,rep,name=replaced,proto3" json:"replaced,omitempty"`
-	// The node knows a leader. This field and those below are sent only by nodes that support feature
-	// level 3.
+	// The node knows a leader.
 	HasLeader bool `protobuf:"varint,19,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
 	// The IDs of successor clusters that were running while this node's cluster still had a quorum
 	// (16 bytes each).
@@ -1091,8 +1089,7 @@ type CallForRequest struct {
 	Incarnation []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	Caller      *Caller                `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
 	Request     *Request               `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
-	// The registered client that sent the request, and the SHA-256 hash of its secret. Older nodes
-	// would ignore both, so a node forwards such requests only once it has applied feature level 4.
+	// The registered client that sent the request, and the SHA-256 hash of its secret.
 	ClientId      uint64 `protobuf:"varint,4,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
 	Verifier      []byte `protobuf:"bytes,5,opt,name=verifier,proto3" json:"verifier,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1168,11 +1165,10 @@ func (x *CallForRequest) GetVerifier() []byte {
 type ProcessKeyedRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Incarnation []byte                 `protobuf:"bytes,1,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// A process call. Its consumer is in a separate namespace from user-defined consumers. At feature
-	// level 1, its fingerprint identifies the request.
+	// A process call. Its consumer is in a separate namespace from user-defined consumers.
 	Call *InboxCall `protobuf:"bytes,2,opt,name=call,proto3" json:"call,omitempty"`
-	// From feature level 2, this field identifies the request. The fingerprint is then compared only
-	// with records from before that level.
+	// Identifies the request. The fingerprint in the call is compared only with records that were
+	// stored at feature level 1.
 	Identity []byte  `protobuf:"bytes,3,opt,name=identity,proto3" json:"identity,omitempty"`
 	Caller   *Caller `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
 	// See Request.trace.

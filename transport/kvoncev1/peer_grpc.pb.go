@@ -51,15 +51,15 @@ type PeerClient interface {
 	// it. It is safe to retry.
 	ProcessKeyed(ctx context.Context, in *ProcessKeyedRequest, opts ...grpc.CallOption) (*Response, error)
 	// CallFor runs a forwarded request with the original caller's identity. Only the leader accepts
-	// it. It is sent at most once. Requires feature level 2.
+	// it. It is sent at most once.
 	CallFor(ctx context.Context, in *CallForRequest, opts ...grpc.CallOption) (*Response, error)
 	// Succession reports whether this node has lost a leader, and where its log ends. Voters use it
 	// for fast failover: they agree on a candidate without waiting for the election timeout.
 	Succession(ctx context.Context, in *SuccessionRequest, opts ...grpc.CallOption) (*SuccessionResponse, error)
-	// Status returns the unrestricted form of Cluster.Status. Release 0.1.0 does not implement it.
+	// Status returns the unrestricted form of Cluster.Status.
 	Status(ctx context.Context, in *PeerStatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 	// SendArchive sends a follower the archived messages that a snapshot refers to, before the
-	// snapshot is installed. It is safe to retry. Requires feature level 3.
+	// snapshot is installed. It is safe to retry.
 	SendArchive(ctx context.Context, in *SendArchiveRequest, opts ...grpc.CallOption) (*SendArchiveResponse, error)
 }
 
@@ -171,15 +171,15 @@ type PeerServer interface {
 	// it. It is safe to retry.
 	ProcessKeyed(context.Context, *ProcessKeyedRequest) (*Response, error)
 	// CallFor runs a forwarded request with the original caller's identity. Only the leader accepts
-	// it. It is sent at most once. Requires feature level 2.
+	// it. It is sent at most once.
 	CallFor(context.Context, *CallForRequest) (*Response, error)
 	// Succession reports whether this node has lost a leader, and where its log ends. Voters use it
 	// for fast failover: they agree on a candidate without waiting for the election timeout.
 	Succession(context.Context, *SuccessionRequest) (*SuccessionResponse, error)
-	// Status returns the unrestricted form of Cluster.Status. Release 0.1.0 does not implement it.
+	// Status returns the unrestricted form of Cluster.Status.
 	Status(context.Context, *PeerStatusRequest) (*StatusResponse, error)
 	// SendArchive sends a follower the archived messages that a snapshot refers to, before the
-	// snapshot is installed. It is safe to retry. Requires feature level 3.
+	// snapshot is installed. It is safe to retry.
 	SendArchive(context.Context, *SendArchiveRequest) (*SendArchiveResponse, error)
 	mustEmbedUnimplementedPeerServer()
 }
@@ -432,8 +432,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Multiplex carries concurrent calls of the Peer service on one stream. Releases 0.1.0 and 0.2.0 do
-// not implement it.
+// Multiplex carries concurrent calls of the Peer service on one stream.
 type MultiplexClient interface {
 	// Calls begins with an empty frame from the server; the client sends nothing before it. The
 	// server then responds to each call once, in any order.
@@ -465,8 +464,7 @@ type Multiplex_CallsClient = grpc.BidiStreamingClient[CallFrame, CallFrame]
 // All implementations must embed UnimplementedMultiplexServer
 // for forward compatibility.
 //
-// Multiplex carries concurrent calls of the Peer service on one stream. Releases 0.1.0 and 0.2.0 do
-// not implement it.
+// Multiplex carries concurrent calls of the Peer service on one stream.
 type MultiplexServer interface {
 	// Calls begins with an empty frame from the server; the client sends nothing before it. The
 	// server then responds to each call once, in any order.
@@ -539,8 +537,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Forwarding lets a follower serve the clients that cannot reach the leader. The receiving node never
-// forwards a request again. Releases up to 0.5.0 do not implement it.
+// Forwarding lets a follower serve the clients that cannot reach the leader. The receiving node
+// never forwards a request again.
 type ForwardingClient interface {
 	// Requests begins with an empty frame from the server; the client sends nothing before it. Each
 	// call holds a CallForRequest. The server starts them in order, and responds to each once, in any
@@ -585,8 +583,8 @@ func (c *forwardingClient) Change(ctx context.Context, in *ClusterChange, opts .
 // All implementations must embed UnimplementedForwardingServer
 // for forward compatibility.
 //
-// Forwarding lets a follower serve the clients that cannot reach the leader. The receiving node never
-// forwards a request again. Releases up to 0.5.0 do not implement it.
+// Forwarding lets a follower serve the clients that cannot reach the leader. The receiving node
+// never forwards a request again.
 type ForwardingServer interface {
 	// Requests begins with an empty frame from the server; the client sends nothing before it. Each
 	// call holds a CallForRequest. The server starts them in order, and responds to each once, in any

@@ -140,20 +140,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} is overloaded and is rejecting requests with BUSY."
-      # A setting of 0 means no limit. Nodes running 0.2.0 or older lack kvonce_quota_used.
+      # A setting of 0 means no limit.
       - alert: KvonceNearLimit
-        expr: |
-          max by (job, name) (
-              label_replace(kvonce_clients, "name", "max_clients", "", "")
-            or label_replace(kvonce_answer_bytes, "name", "total_answer_bytes", "", "")
-            or label_replace(kvonce_key_space_bytes, "name", "key_space_bytes", "", "")
-            or label_replace(kvonce_inbox_records, "name", "inbox_records", "", "")
-            or label_replace(kvonce_inbox_bytes, "name", "inbox_bytes", "", "")
-            or label_replace(kvonce_inbox_consumers, "name", "inbox_consumers", "", "")
-            or label_replace(kvonce_inbox_entities, "name", "inbox_entities", "", "")
-            or label_replace(kvonce_inbox_dead_letters, "name", "inbox_dead_letters", "", "")
-            or kvonce_quota_used
-          ) / max by (job, name) (kvonce_setting > 0) >= 0.8
+        expr: max by (job, name) (kvonce_quota_used) / max by (job, name) (kvonce_setting > 0) >= 0.8
         for: 5m
         labels: { severity: warning }
         annotations:

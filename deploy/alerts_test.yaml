@@ -94,8 +94,8 @@ tests:
   - name: a limit is near
     interval: 15s
     input_series:
-      - { series: 'kvonce_clients{job="kvonce", instance="n1"}', values: "70x20 90x40" }
-      - { series: 'kvonce_inbox_bytes{job="kvonce", instance="n1"}', values: "70x60" }
+      - { series: 'kvonce_quota_used{job="kvonce", instance="n1", name="max_clients"}', values: "70x20 90x40" }
+      - { series: 'kvonce_quota_used{job="kvonce", instance="n1", name="inbox_bytes"}', values: "70x60" }
       - { series: 'kvonce_setting{job="kvonce", instance="n1", name="max_clients"}', values: "100x60" }
       - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_bytes"}', values: "100x60" }
     alert_rule_test:
@@ -361,30 +361,6 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, instance: n1, severity: warning }
             exp_annotations: { summary: "Live data uses 75% of the memory limit of n1." }
-  - name: the other inbox quotas fill up
-    interval: 15s
-    input_series:
-      - { series: 'kvonce_inbox_records{job="kvonce", instance="n1"}', values: "7x20 10x40" }
-      - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_records"}', values: "10x60" }
-      - { series: 'kvonce_inbox_consumers{job="kvonce", instance="n1"}', values: "7x20 10x40" }
-      - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_consumers"}', values: "10x60" }
-      - { series: 'kvonce_inbox_entities{job="kvonce", instance="n1"}', values: "7x20 10x40" }
-      - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_entities"}', values: "10x60" }
-      - { series: 'kvonce_inbox_dead_letters{job="kvonce", instance="n1"}', values: "7x20 10x40" }
-      - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_dead_letters"}', values: "10x60" }
-    alert_rule_test:
-      - { alertname: KvonceNearLimit, eval_time: 9m }
-      - alertname: KvonceNearLimit
-        eval_time: 11m
-        exp_alerts:
-          - exp_labels: { job: kvonce, name: inbox_records, severity: warning }
-            exp_annotations: { summary: "kvonce has used 100% of its inbox_records quota. Requests that exceed it are rejected." }
-          - exp_labels: { job: kvonce, name: inbox_consumers, severity: warning }
-            exp_annotations: { summary: "kvonce has used 100% of its inbox_consumers quota. Requests that exceed it are rejected." }
-          - exp_labels: { job: kvonce, name: inbox_entities, severity: warning }
-            exp_annotations: { summary: "kvonce has used 100% of its inbox_entities quota. Requests that exceed it are rejected." }
-          - exp_labels: { job: kvonce, name: inbox_dead_letters, severity: warning }
-            exp_annotations: { summary: "kvonce has used 100% of its inbox_dead_letters quota. Requests that exceed it are rejected." }
   - name: a joining node replays old dead letters
     interval: 15s
     input_series:
@@ -492,7 +468,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, severity: warning }
             exp_annotations: { summary: "Consumers in kvonce have been paused for an hour. Their messages wait in the broker." }
-  - name: a quota of feature level 3 is nearly used, and one of 0 is off
+  - name: a quota is nearly used, and one of 0 is off
     interval: 1m
     input_series:
       - { series: 'kvonce_quota_used{job="kvonce", instance="n1", name="http_key_records"}', values: "70x5 90x15" }
@@ -500,7 +476,6 @@ tests:
       - { series: 'kvonce_quota_used{job="kvonce", instance="n1", name="inbox_consumer_records"}', values: "90x20" }
       - { series: 'kvonce_setting{job="kvonce", instance="n1", name="inbox_consumer_records"}', values: "0x20" }
       - { series: 'kvonce_quota_used{job="kvonce", instance="n1", name="max_clients"}', values: "10x20" }
-      - { series: 'kvonce_clients{job="kvonce", instance="n1"}', values: "10x20" }
       - { series: 'kvonce_setting{job="kvonce", instance="n1", name="max_clients"}', values: "100x20" }
     alert_rule_test:
       - { alertname: KvonceNearLimit, eval_time: 9m }

@@ -73,7 +73,6 @@ func TestHAProxyExample(t *testing.T) {
 	cluster := clustertest.Start(t, localcluster.Config{})
 	proxy := startHAProxy(t, addressesOf(cluster))
 	testKeysAndHosts(t, proxy)
-	proxy.awaitRoles(proxy.leaderAddress, "leader")
 	proxy.awaitRoles(proxy.grpcAddress, "follower", "leader")
 
 	resume := suspendFollower(t, cluster)
@@ -81,8 +80,7 @@ func TestHAProxyExample(t *testing.T) {
 	proxy.awaitRoles(proxy.grpcAddress, "follower", "leader")
 	resume()
 
-	testWritesAcrossASuspendedLeader(t, cluster, proxy.leaderAddress, proxy.grpcAddress, proxy.grpcAddress)
-	proxy.awaitRoles(proxy.leaderAddress, "leader")
+	testWritesAcrossASuspendedLeader(t, cluster, proxy.grpcAddress, proxy.grpcAddress)
 
 	testWatch(t, cluster, proxy, http.StatusServiceUnavailable)
 }
@@ -158,41 +156,26 @@ func fakeNodes(t *testing.T, handler http.HandlerFunc) (nodes []nodeAddresses) {
 	return nodes
 }
 
-// overloadedLeaders starts fake nodes that lead but are not ready, and that delay their health checks.
-// The returned function waits until HAProxy has acted on the first check of each kind on each node.
-func overloadedLeaders(t *testing.T, delay time.Duration) (nodes []nodeAddresses, awaitChecks func()) {
+// overloadedNodes starts fake nodes that never respond to their health checks. The returned function
+// waits until HAProxy has acted on the first check of each kind on each node.
+func overloadedNodes(t *testing.T) (nodes []nodeAddresses, awaitChecks func()) {
 	var checks atomic.Int32
 	nodes = fakeNodes(t, func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/v1/") {
 			return
 		}
 		checks.Add(1)
-		select {
-		case <-time.After(delay):
-		case <-t.Context().Done():
-		}
-		if r.URL.Path != "/livez" {
-			http.Error(w, "[-] applied: entry 7\n[+] leading: this node", http.StatusServiceUnavailable)
-		}
+		<-t.Context().Done()
 	})
 	return nodes, func() {
-		require.Eventually(t, func() bool { return checks.Load() >= 2*3*3 }, clustertest.ReadyTimeout, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return checks.Load() >= 2*2*3 }, clustertest.ReadyTimeout, 10*time.Millisecond)
 	}
-}
-
-func TestHAProxyKeepsABusyLeader(t *testing.T) {
-	requireProgram(t, "haproxy")
-	t.Parallel()
-	nodes, awaitChecks := overloadedLeaders(t, 700*time.Millisecond)
-	p := startHAProxy(t, nodes)
-	awaitChecks()
-	proxy{t: t, url: "http://" + p.leaderAddress}.put("k")
 }
 
 func TestHAProxyForwardsWhenAllChecksTimeOut(t *testing.T) {
 	requireProgram(t, "haproxy")
 	t.Parallel()
-	nodes, awaitChecks := overloadedLeaders(t, time.Hour)
+	nodes, awaitChecks := overloadedNodes(t)
 	p := startHAProxy(t, nodes)
 	awaitChecks()
 	p.put("k")
@@ -202,7 +185,7 @@ func TestHAProxyForwardsWhenAllChecksTimeOut(t *testing.T) {
 func TestNginxForwardsWhenAllChecksTimeOut(t *testing.T) {
 	requireProgram(t, "nginx")
 	t.Parallel()
-	nodes, _ := overloadedLeaders(t, time.Hour)
+	nodes, _ := overloadedNodes(t)
 	startNginx(t, nodes).put("k")
 }
 
@@ -272,22 +255,20 @@ func addressesOf(cluster *localcluster.Cluster) (list []nodeAddresses) {
 	return list
 }
 
-// proxy is a running nginx or HAProxy. Only HAProxy listens on the gRPC addresses.
+// proxy is a running nginx or HAProxy. Only HAProxy listens on the gRPC address.
 type proxy struct {
-	t                               *testing.T
-	url, grpcAddress, leaderAddress string
+	t                *testing.T
+	url, grpcAddress string
 }
 
 // loadExample returns a shipped configuration with only its ports changed.
 func loadExample(t *testing.T, file string, nodes []nodeAddresses) (proxy, string) {
 	base := freeport.Block(t)
 	address := freeport.Address(base + 1)
-	p := proxy{t, "http://" + address, freeport.Address(base + 2), freeport.Address(base + 3)}
-	pairs := []string{"127.0.0.1:8080", address, "127.0.0.1:8101", p.grpcAddress, "127.0.0.1:8102", p.leaderAddress}
+	p := proxy{t, "http://" + address, freeport.Address(base + 2)}
+	pairs := []string{"127.0.0.1:8080", address, "127.0.0.1:8101", p.grpcAddress}
 	for i, n := range nodes {
-		_, port, _ := strings.Cut(n.http, ":")
-		pairs = append(pairs, freeport.Address(4301+i), n.http, freeport.Address(4101+i), n.grpc,
-			fmt.Sprint("port ", 4301+i), "port "+port)
+		pairs = append(pairs, freeport.Address(4301+i), n.http, freeport.Address(4101+i), n.grpc)
 	}
 	return p, strings.NewReplacer(pairs...).Replace(doctest.Read(t, file))
 }

@@ -29,8 +29,6 @@ interface Action {
   consequence: string;
   destructive?: boolean;
   input?: { label: string; value: string; hint: string; warn?(value: string): string | false };
-  /** Runs first, and throws if the action no longer applies. It changes nothing. */
-  check?(): Promise<void>;
   run(input: string, job: Job): Promise<unknown>;
   /** Reported after success. Without it, `run` returns an Outcome. */
   done?: string;

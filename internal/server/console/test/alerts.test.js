@@ -51,7 +51,7 @@ const states = {
   LogLinesDropped: warning("log_output"),
   ClockMarkAlarm: warning("clock_mark"),
   ClockAlarm: node({ clock_alarm: true }),
-  CertificateEnds: node({ certificate_expiry_unix_ms: Date.now() + 13 * day }),
+  CertificateEnds: warning("certificate"),
   CertificateUrgent: warning("certificate_urgent"),
   CertificateFiles: warning("certificate_files"),
   EarlierCluster: warning("earlier_cluster"),

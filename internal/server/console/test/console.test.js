@@ -171,28 +171,6 @@ describe("console", () => {
     assert.equal((await cluster.begin("payments/order-2")).status, "granted");
   });
 
-  test("without versions, Escape cancels a verdict while the console checks the attempt", async (t) => {
-    await cluster.makeUncertain("payments/order-4");
-    const page = await open(t, undefined, "message?consumer=payments&key=order-4");
-    await page.evaluate(() => { // as below feature level 4
-      const { parse } = JSON;
-      JSON.parse = (text) => parse(text, (name, value) => (name === "version" ? undefined : value));
-    });
-    await signIn(page, cluster.tokens.operator);
-    await press(page, "Resolve as applied");
-    await page.evaluate(() => {
-      const send = window.fetch;
-      const closed = new Promise((resolve) => document.querySelector("dialog").addEventListener("close", resolve));
-      window.fetch = (url, options) => closed.then(() => send(url, { ...options, signal: null }));
-    });
-    await press(page.getByRole("dialog"), "Resolve as applied");
-    await page.keyboard.press("Escape");
-    await sees(page, "Resolve as applied was cancelled");
-    assert.equal(await cluster.state("payments/order-4"), "uncertain");
-    await act(page, "Resolve as applied", /cannot be undone/);
-    await sees(page, /State\s+completed/);
-  });
-
   test("a lost response is reported as an unknown outcome, and not retried", async (t) => {
     await cluster.makeUncertain("payments/order-3");
     const page = await open(t, "operator", "message?consumer=payments&key=order-3");

@@ -91,17 +91,15 @@ test("health names each reason once, critical ones first", () => {
   assert.deepEqual(reasons([node("n1"), node("n2", { last_backup_unix_ms: Date.now() })]), []);
   assert.match(reasons([], "").join(), /^warning: This node is not a member yet/);
   assert.deepEqual(reasons([
-    node("n1", { ...full, certificate_expiry_unix_ms: Date.now() + day + 60_000 }),
-    node("n2", { ...full, certificate_expiry_unix_ms: 1, digest_alarm: true, clock_alarm: true }),
+    node("n1", full),
+    node("n2", { ...full, digest_alarm: true, clock_alarm: true }),
     node("n3", { answers: false }),
     node("n4", { ready: false, leaderless: "cannot reach n3", conflicting_cluster: "n9 leads another" }),
   ], ""), [
     "critical: This node finds no leader, so it cannot serve reads or writes. An election needs a quorum: start or " +
       "reconnect a majority of the voters.",
     "critical: n2: digest mismatch: the replicas differ, and no majority agrees.",
-    "critical: n2: the certificate has expired.",
     "critical: n4: split cluster: n9 leads another.",
-    "warning: n1: the certificate expires in 1 d.",
     "warning: n1, n2: nearly full.",
     "warning: n2: the clock is skewed.",
     "warning: n3: unreachable.",

@@ -1,6 +1,6 @@
 // The operator's actions and their consequences.
 
-import { ApiError, get, pathTo, post } from "./api.js";
+import { pathTo, post } from "./api.js";
 import { bytesOf, toLine } from "./bytes.js";
 import { h } from "./dom.js";
 import { retriable } from "./filter.js";
@@ -10,8 +10,8 @@ import { name, preview } from "./widgets.js";
 const aboutMessage = (consumer, key) => [["Consumer", name(consumer)], ["Message", name(key)]];
 
 /**
- * Sends a verdict that applies only to the version that the operator saw. There is none below
- * feature level 4.
+ * Sends a verdict that applies only to the version that the operator saw. A message without a
+ * record has none.
  * @param {string} call
  * @param {Bytes} consumer
  * @param {Bytes} key
@@ -21,25 +21,6 @@ const aboutMessage = (consumer, key) => [["Consumer", name(consumer)], ["Message
  */
 export const sendVerdict = (call, consumer, key, seen, body = {}) =>
   post(pathTo(`inbox/${call}`, consumer, key), { ...body, ...(seen?.version && { if_version: seen.version }) });
-
-/**
- * A dialog can stay open while another operator resolves the message and a new attempt makes it
- * uncertain again. The verdict would then be about the wrong attempt, which the fencing token shows.
- * From feature level 4, the cluster checks the version instead.
- * @param {Bytes} consumer
- * @param {Bytes} key
- * @param {Message} seen
- */
-async function requireSameAttempt(consumer, key, seen) {
-  if (seen.version) return;
-  const now = /** @type {Message} */ (await get(pathTo("inbox/message", consumer, key)).catch((/** @type {unknown} */ error) => {
-    const detail = `cannot check the message's state (${error instanceof Error ? error.message : String(error)})`;
-    throw new ApiError(0, { detail, outcome: "not_applied" });
-  }));
-  if (now.fence !== seen.fence || now.state !== seen.state) {
-    throw new ApiError(409, { code: "VERSION_CHANGED", outcome: "not_applied" });
-  }
-}
 
 /** @type {(text: string) => boolean} */
 function isJSON(text) {
@@ -65,11 +46,10 @@ export const redeliverMany = "kvonce does not deliver the messages: replay the b
  * @returns {Action[]}
  */
 export function resolutions(consumer, key, message, warning) {
-  /** @type {Pick<Action, "subject" | "check">} */
+  /** @type {Pick<Action, "subject">} */
   const common = {
     subject: [...aboutMessage(consumer, key), ["Downstream key", message.downstream_key && h("code", {}, message.downstream_key)],
       ["Warning", warning]],
-    check: () => requireSameAttempt(consumer, key, message),
   };
   /** @type {(body: object) => Promise<unknown>} */
   const resolve = (body) => sendVerdict("resolve", consumer, key, message, body);

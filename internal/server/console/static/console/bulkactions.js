@@ -8,7 +8,7 @@ import { actionButton } from "./confirm.js";
 import { h } from "./dom.js";
 import { retriable, statusOf } from "./filter.js";
 import { count, plural } from "./format.js";
-import { hint, messageLink } from "./widgets.js";
+import { messageLink } from "./widgets.js";
 
 /**
  * @param {Row[]} rows The dead letters that the operator has selected.
@@ -16,9 +16,6 @@ import { hint, messageLink } from "./widgets.js";
  * @returns {Child}
  */
 export function bulkButtons(rows, subject) {
-  if (!rows.every((row) => row.letter?.version)) {
-    return hint("Acting on many dead letters requires feature level 4. Until then, open each one.");
-  }
   const eligible = rows.filter((row) => row.letter && retriable(row.letter));
   const ineligible = rows.length - eligible.length;
   const unfinished = rows.filter((row) => row.letter && statusOf(row.letter) !== "waiting").length;

@@ -21,13 +21,11 @@ export const lastCluster = () => last;
 export async function readCluster() {
   const cluster = /** @type {Cluster} */ (await get("cluster"));
   const time = performance.now();
-  // There are no counters without a leader, or if it runs version 0.1.0.
+  // There are no counters without a leader.
   const epoch = cluster.writes.at_most.length ? `${cluster.leader} ${cluster.term}` : "";
   const index = Math.max(0, ...cluster.nodes.map((node) => node.applied_index));
-  // An older leader reports only the histogram, in which a batch counts once.
-  const count = cluster.write_count || cluster.writes.count;
   readings = [...readings.filter((r) => r.time > time - historyMs),
-    { time, epoch, writes: cluster.writes, count, index, leaderChanges: cluster.leader_changes }];
+    { time, epoch, writes: cluster.writes, count: cluster.write_count, index, leaderChanges: cluster.leader_changes }];
   return (last = cluster);
 }
 

@@ -96,8 +96,6 @@ function showProgress(parent, total) {
  */
 async function attempt(action, input, job) {
   try {
-    await action.check?.();
-    if (job.cancelled()) return { level: "ok", content: [`${action.label} was cancelled.`], final: true };
     const result = await action.run(input, job);
     return { ...(action.done ? { level: "ok", content: [action.done] } : /** @type {Outcome} */ (result)), final: true };
   } catch (error) {

@@ -5,7 +5,6 @@ import { ago, duration, plural } from "./format.js";
 
 /** @typedef {{level: Level, text: string}} Reason */
 
-const certificateWarningMs = 14 * 86_400_000;
 const stuckMs = 1_800_000;
 const maxLeaderChanges = 5;
 const maxBackupLagMs = 60_000;
@@ -106,19 +105,13 @@ function mergeNodeReasons(nodes, trends) {
  */
 function nodeReasons(node, trends) {
   if (!node.answers) return reason("warning", "unreachable");
-  const remaining = node.certificate_expiry_unix_ms ? node.certificate_expiry_unix_ms - Date.now() : Infinity;
-  // Older nodes report only the time of the expiry.
-  const silent = !node.warnings.some(({ name }) => name === "certificate" || name === "certificate_urgent");
   return [
     ...reason("critical", node.conflicting_cluster && `split cluster: ${node.conflicting_cluster}`),
     ...reason("critical", node.digest_alarm && "digest mismatch: the replicas differ, and no majority agrees"),
     ...reason("warning", node.clock_alarm && "the clock is skewed"),
-    ...reason("critical", silent && remaining <= 0 && "the certificate has expired"),
-    ...reason("warning", silent && remaining > 0 && remaining < certificateWarningMs &&
-      `the certificate expires in ${duration(remaining)}`),
     ...reason("warning", !node.ready && `not ready: ${node.leaderless || "starting, catching up or waiting for a leader"}`),
     ...reason("warning", node.applied_index < trends.indexMinuteAgo && "more than a minute behind"),
-    ...reason("warning", node.plain_text_exposed && remaining < Infinity && "other hosts can still connect without TLS"),
+    ...reason("warning", node.plain_text_exposed && node.certificate_expiry_unix_ms > 0 && "other hosts can still connect without TLS"),
     ...reason("warning", node.open_to_all && "authentication is disabled, so other hosts have full access"),
     ...node.warnings.flatMap((warning) => reason(isCritical(warning.name) ? "critical" : "warning", warning.message)),
   ];

@@ -39,10 +39,10 @@ func (s *State) inboxCall(command *Command, tooLarge bool) *Answer {
 	if s.hasWrongKeyOwner(call) {
 		return failed(AccessChanged, 0, "Idempotency-Key")
 	}
-	if s.KeepsHorizons() {
+	if s.keepsHorizons() {
 		s.inbox.InheritHorizon(call)
 	}
-	if s.KeepsRetentions() {
+	if s.keepsRetentions() {
 		s.inbox.InheritRetention(call, s.settings[InboxRetention])
 	}
 	limits := s.inboxLimitsFor(command.Kind)

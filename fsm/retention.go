@@ -5,17 +5,17 @@ package fsm
 // stored keys immediately.
 const retentionLevel = 3
 
-// KeepsHorizons reports whether the state machine keeps the redelivery horizon of a consumer when a
+// keepsHorizons reports whether the state machine keeps the redelivery horizon of a consumer when a
 // later declaration omits it.
-func (s *State) KeepsHorizons() bool { return s.Level() >= retentionLevel }
+func (s *State) keepsHorizons() bool { return s.Level() >= retentionLevel }
 
 // keptRetentionLevel is the feature level from which an omitted period never shortens
 // deduplication.
 const keptRetentionLevel = 6
 
-// KeepsRetentions reports whether the state machine keeps a consumer's longer retention periods
+// keepsRetentions reports whether the state machine keeps a consumer's longer retention periods
 // when a later declaration omits them.
-func (s *State) KeepsRetentions() bool { return s.Level() >= keptRetentionLevel }
+func (s *State) keepsRetentions() bool { return s.Level() >= keptRetentionLevel }
 
 // applyHTTPRetention applies the current retention setting to the stored Idempotency-Keys. Below
 // retentionLevel, the setting takes effect only when the same user and route store a new key, which

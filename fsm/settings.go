@@ -198,8 +198,8 @@ type Change struct {
 }
 
 // ForGenesis returns a copy of s in which the settings added after feature level 1 are reset to
-// their defaults, and the others are capped at their maxima for that level. Initial members that
-// run an older version would reject them otherwise. See [Settings.AddedBetween] and
+// their defaults, and the others are capped at their maxima for that level. The genesis entry
+// is applied at level 1. See [Settings.AddedBetween] and
 // [Settings.UncappedBetween].
 func (s Settings) ForGenesis() Settings {
 	for _, c := range s.AddedBetween(1, FeatureLevel) {

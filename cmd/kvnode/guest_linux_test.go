@@ -47,11 +47,11 @@ var blocksForGuest = map[string][]string{
 
 // filesForGuest returns the directory that becomes /mnt/check.
 func filesForGuest(t *testing.T) string {
-	dir, newest := t.TempDir(), released.Versions[len(released.Versions)-1]
-	old, err := released.Build(t.Context(), newest, t.TempDir())
+	dir := t.TempDir()
+	old, err := released.Build(t.Context(), released.Latest, t.TempDir())
 	require.NoError(t, err)
 	current := currentPrograms(t)
-	require.NoError(t, os.Rename(makePackages(t, releasedSource(t, newest), old, "1.0.0"), dir+"/released.deb"))
+	require.NoError(t, os.Rename(makePackages(t, releasedSource(t, released.Latest), old, "1.0.0"), dir+"/released.deb"))
 	require.NoError(t, os.Rename(makePackages(t, repository, current, "2.0.0"), dir+"/current.deb"))
 	requireCommand(t, "cp", current.Node, current.Client, "testdata/guest.sh", dir)
 	require.NoError(t, os.CopyFS(dir+"/clone/deploy", os.DirFS(deploy)))

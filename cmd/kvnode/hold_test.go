@@ -3,12 +3,12 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/server/node"
+	"github.com/kvonce/kvonce/internal/server/datadir"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
@@ -28,7 +28,6 @@ import (
 // trial is a one-node cluster on which an operator tries this version, with a release as the way back.
 type trial struct {
 	hosts
-	old      released.Programs
 	messages int // how many messages have been processed
 }
 
@@ -77,142 +76,136 @@ func (r *trial) use(p *program, level int) {
 	}
 }
 
-func (r *trial) oldClientSavesBackup() error {
-	file := filepath.Join(r.dir, "backup")
-	return exec.Command(r.old.Client, "--endpoints="+r.address(1, 0), "--timeout=1m", "snapshot", "save", file).Run()
+func lastRelease(t *testing.T) released.Programs {
+	programs, err := released.Build(t.Context(), released.Latest, clustertest.TempDir(t))
+	if errors.Is(err, released.ErrNoHistory) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	return programs
 }
 
 func TestHeldFeatureLevelKeepsTheWayBack(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	old, err := released.Build(t.Context(), released.V030, clustertest.TempDir(t))
-	if errors.Is(err, released.ErrNoHistory) {
-		t.Skip(err)
-	}
-	require.NoError(t, err)
-	known, err := exec.Command(old.Node, "config", "show", "--id=n1", "--join", "--data-dir="+t.TempDir()).CombinedOutput()
-	require.NoError(t, err, "%s", known)
-	for _, name := range savedFlags {
-		require.Contains(t, string(known), "\n"+name+":", "0.3.0 rejects a flags.yaml with an unknown flag")
-	}
-	for name, upgraded := range map[string]bool{"upgraded cluster": true, "new cluster": false} {
+	old, current, level := lastRelease(t), clustertest.Build(t), int(released.Levels[released.Latest])
+	for name, first := range map[string]string{"upgraded cluster": old.Node, "new cluster": current} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r, current := &trial{hosts: newHosts(t, 1), old: old}, clustertest.Build(t)
-			if upgraded {
-				p := r.run(old.Node, r.args(1)...)
-				r.use(p, 3)
-				p.kill()
-			}
-			p := r.run(current, append(r.args(1), "--hold-feature-level=3")...)
-			r.use(p, 3)
-			require.Contains(t, r.kvclient(1, "status"), "the feature level is held at 3 by n1")
-			require.NoError(t, r.oldClientSavesBackup())
-			p.signal(os.Interrupt)
-			p.requireExit(0)
+			r := &trial{hosts: newHosts(t, 1)}
+			p := r.run(first, append(r.args(1), fmt.Sprint("--hold-feature-level=", level))...)
+			r.use(p, level)
+			p.kill()
 
 			// The addresses come from flags.yaml, and the hold outlasts a start without its flag.
-			for _, binary := range []string{old.Node, current, old.Node} {
+			for _, binary := range []string{current, old.Node} {
 				p = r.run(binary)
-				r.use(p, 3)
+				r.use(p, level)
+				require.NotContains(t, p.out.String(), overriddenHold)
 				p.kill()
 			}
+			require.FileExists(t, filepath.Join(r.dataDir(1), holdFile))
 
-			p = r.run(current, "--hold-feature-level=0")
-			r.use(p, fsm.FeatureLevel)
-			require.NotContains(t, r.kvclient(1, "status"), "held")
-			require.ErrorContains(t, r.oldClientSavesBackup(), "exit status 10", "the upgrade guide says to upgrade kvclient first")
-			r.kvclient(1, "snapshot", "save", filepath.Join(r.dir, "backup"))
-			p.kill()
-			r.run(old.Node).requireExit(node.ExitDoNotRestart)
-
-			p = r.run(current, "--hold-feature-level=3")
-			r.use(p, fsm.FeatureLevel)
-			p.awaitOutput("--hold-feature-level has no effect")
+			r.use(r.run(current, "--hold-feature-level=0"), fsm.FeatureLevel)
+			require.NoFileExists(t, filepath.Join(r.dataDir(1), holdFile))
 		})
 	}
 }
 
-func TestHeldFeatureLevelKeepsTheArchivesFormat(t *testing.T) {
+const overriddenHold = "--hold-feature-level is below the level that this node requires"
+
+// Below level 5, the archive has no generations.
+func TestHoldBelowTheMinimumLevelIsOverridden(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	old, err := released.Build(t.Context(), released.V040, clustertest.TempDir(t))
-	if errors.Is(err, released.ErrNoHistory) {
-		t.Skip(err)
-	}
-	require.NoError(t, err)
-	r, current := &trial{hosts: newHosts(t, 1), old: old}, clustertest.Build(t)
+	r, current := &trial{hosts: newHosts(t, 1)}, clustertest.Build(t)
 	catalog := filepath.Join(r.dataDir(1), "raft", "archive.catalog")
-	for _, binary := range []string{old.Node, current, old.Node} {
-		p := r.run(binary, append(r.args(1), "--hold-feature-level=4")...)
-		r.use(p, 4)
-		p.kill()
-		require.NoFileExists(t, catalog)
-	}
+	p := r.run(lastRelease(t).Node, append(r.args(1), "--hold-feature-level=4")...)
+	r.use(p, 4)
+	p.kill()
+	require.NoFileExists(t, catalog)
 
-	p := r.run(current, "--hold-feature-level=0")
-	r.use(p, fsm.FeatureLevel)
+	p = r.run(current) // with the saved hold
+	r.use(p, fsm.MinServingLevel)
+	p.awaitOutput(overriddenHold)
 	p.awaitOutput("archive generation sealed")
-	require.NoError(t, r.oldClientSavesBackup())
 	p.kill()
 	require.FileExists(t, catalog)
-	r.run(old.Node).requireExit(node.ExitDoNotRestart)
-	r.use(r.run(current), fsm.FeatureLevel)
+
+	p = r.run(current, "--hold-feature-level=6")
+	r.use(p, fsm.MinServingLevel)
+	p.awaitOutput(overriddenHold)
 }
 
-func TestLevel6ChangesNothingUntilTheHoldIsReleased(t *testing.T) {
+func TestRecoveryRejectsACorruptArchiveWithoutGenerations(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	old, err := released.Build(t.Context(), released.V050, clustertest.TempDir(t))
-	if errors.Is(err, released.ErrNoHistory) {
-		t.Skip(err)
-	}
+	r := &trial{hosts: newHosts(t, 1)}
+	p := r.run(lastRelease(t).Node, append(r.args(1), "--hold-feature-level=4")...)
+	r.awaitMetric("feature_level", 4)
+	r.process("a key that is stored uncompressed")
+	r.awaitMetric("archive_records", 1)
+	p.signal(os.Interrupt) // which takes a snapshot
+	p.requireExit(0)
+
+	tables, err := filepath.Glob(filepath.Join(r.dataDir(1), "raft", "archive", "*.sst"))
 	require.NoError(t, err)
-	r, current := &trial{hosts: newHosts(t, 1), old: old}, clustertest.Build(t)
-	const days14, days35 = `"retention_ms":1209600000`, `"retention_ms":3024000000`
-	redeclare := func() string {
-		r.inbox("PUT", "consumer/c", "{"+days35+"}")
-		r.inbox("PUT", "consumer/c", `{"result_retention_ms":60000}`)
-		return r.inbox("GET", "consumer/c", "")
+	for _, table := range tables {
+		content, err := os.ReadFile(table)
+		require.NoError(t, err)
+		corrupt := bytes.ReplaceAll(content, []byte("uncompressed"), []byte("Uncompressed"))
+		require.NoError(t, os.WriteFile(table, corrupt, 0o600))
 	}
-	for _, binary := range []string{current, old.Node} {
-		p := r.run(binary, append(r.args(1), "--hold-feature-level=5")...)
-		r.use(p, 5)
-		require.Contains(t, redeclare(), days14)
-		if binary == current {
-			p.awaitOutput("an omitted period shortens")
-		}
-		p.kill()
-	}
-
-	r.use(r.run(current, "--hold-feature-level=0"), fsm.FeatureLevel)
-	require.Contains(t, redeclare(), days35)
-	r.kvclient(1, "inbox", "consumer", "c", "--entity-retention=90d")
-	r.kvclient(1, "inbox", "consumer", "c", "--retention=0", "--entity-retention=0")
-	require.Contains(t, r.inbox("GET", "consumer/c", ""), days14)
-	require.Contains(t, r.inbox("GET", "consumer/c", ""), `"entity_`+days14[1:])
-
-	r.inbox("POST", "process/c/first", `{"entity":"e","sequence":0}`)
-	for sequence := range 2 { // An explicit 0 is final.
-		require.Contains(t, r.inbox("POST", "process/c/next", fmt.Sprintf(`{"entity":"e","sequence":%d}`, sequence)), "STALE")
-	}
-
-	r.kvclient(1, "inbox", "stop", "c", "manual")
-	r.kvclient(1, "inbox", "resolve", "c", "manual", "--applied")
-	require.Contains(t, r.inbox("POST", "process/c/manual", "{}"), `"resolved":true`)
+	_, err = datadir.Recover(r.dataDir(1), "", false)
+	require.ErrorContains(t, err, "the message archive is corrupt")
 }
 
-// inbox sends a request to the HTTP inbox, and returns the response's body.
-func (r *trial) inbox(method, path, body string) string {
-	url := "http://" + r.address(1, 200) + "/v1/inbox/" + path
-	request, err := http.NewRequestWithContext(r.t.Context(), method, url, strings.NewReader(body))
-	require.NoError(r.t, err)
-	request.Close = true // The node restarts between requests.
-	request.Header.Set("Content-Type", "application/json")
+// The leader runs the last release, and stays below the minimum level because of another member's
+// hold. It accepts the upgraded node, which must not pass requests to it.
+func TestFollowerOfALeaderBelowTheMinimumLevelServesNothing(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	h, old := newHosts(t, 3), lastRelease(t)
+	first := startBinary(t, old.Node, h.args(1)...)
+	startBinary(t, old.Node, h.args(2)...)
+	holder := startBinary(t, old.Node, append(h.args(3), "--hold-feature-level=6")...)
+	h.kvclient(2, "put", "k", "before")
+	h.kvclient(2, "member", "transfer-leader", "--to=n2")
+	first.kill()
+
+	h.start(1)
+	require.Eventually(t, func() bool {
+		return strings.Contains(h.readiness(), "but this version serves only from level 7")
+	}, clustertest.ReadyTimeout, 20*time.Millisecond)
+	forwarded := put("k", "after")
+	forwarded.Forward = true
+	for _, request := range []*kvoncev1.Request{forwarded, get("k")} {
+		require.Equal(t, kvoncev1.Outcome_REFUSED, callOne(t, h.address(1, 0), request).GetOutcome())
+	}
+	code, _ := h.http(http.MethodPut, "/v1/kv/k")
+	require.Equal(t, http.StatusServiceUnavailable, code)
+
+	holder.kill()
+	h.start(3)
+	require.Eventually(t, func() bool { return readyz(h.base) == http.StatusOK }, clustertest.ReadyTimeout, 20*time.Millisecond)
+	require.Contains(t, h.kvclient(1, "get", "k"), "before")
+}
+
+// http sends a request to the first node. The status code is 0 if there is no response.
+func (h hosts) http(method, path string) (code int, body string) {
+	request, err := http.NewRequestWithContext(h.t.Context(), method, "http://"+h.address(1, 200)+path, nil)
+	require.NoError(h.t, err)
 	response, err := http.DefaultClient.Do(request)
-	require.NoError(r.t, err)
+	if err != nil {
+		return 0, ""
+	}
 	defer func() { _ = response.Body.Close() }()
 	text, err := io.ReadAll(response.Body)
-	require.NoError(r.t, err)
-	return string(text)
+	require.NoError(h.t, err)
+	return response.StatusCode, string(text)
+}
+
+func (h hosts) readiness() string {
+	_, body := h.http(http.MethodGet, "/readyz?verbose")
+	return body
 }

@@ -144,10 +144,7 @@ func TestPackageUpgradeKeepsEditsWithoutAQuestion(t *testing.T) {
 	slow.Test(t)
 	programs := released.Programs{Node: "/bin/true", Client: "/bin/true"}
 	next := makePackages(t, sourceWithChangedExamples(t), programs, "2.0.0")
-	for name, source := range map[string]string{
-		"0.6.0": releasedSource(t, released.V060), "0.7.0": releasedSource(t, released.V070),
-		"0.8.0": releasedSource(t, released.V080), "0.9.0": releasedSource(t, released.V090), "current": repository,
-	} {
+	for name, source := range map[string]string{"released": releasedSource(t, released.Latest), "current": repository} {
 		t.Run(name, func(t *testing.T) {
 			host, old := newDpkgRoot(t), makePackages(t, source, programs, "1.0.0")
 			host.dpkg("--install", old)

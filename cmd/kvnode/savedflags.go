@@ -14,11 +14,12 @@ import (
 	"github.com/kvonce/kvonce/internal/sys/durable"
 )
 
-// flagsFile is the file in the data directory that holds the saved flags.
+// flagsFile is the file in the data directory that holds the saved flags. A version rejects a
+// file with a flag that it does not know, so flags that were added later have files of their own.
 const flagsFile = "flags.yaml"
 
 // holdFlag is saved too, because omitting it by accident would raise the feature level permanently.
-// It has its own file, holdFile, because older versions reject a flagsFile with an unknown flag.
+// Its file is holdFile.
 const (
 	holdFlag = "hold-feature-level"
 	holdFile = "hold.yaml"
@@ -32,8 +33,7 @@ var networkFlags = []string{"cluster-name", "initial-cluster", "join", "listen-c
 // accident, the node still starts, and the mistake may go unnoticed until it is too late.
 var safeguards = []string{"backup-dir", "backup-every", "backup-keep", "audit-log", "audit-writes", "tls-peer-ca", "tls-peer-names"}
 
-// continuousBackupFlags are safeguards too. They are saved in backupFile, because older versions
-// reject a flagsFile with an unknown flag.
+// continuousBackupFlags are safeguards too. They are saved in backupFile.
 var continuousBackupFlags = []string{"backup-to", "backup-recipient", "backup-retention"}
 
 const backupFile = "backup.yaml"

@@ -6,7 +6,7 @@
 //
 // The last field of the header line is the XXH64 hash of the text before the last space. One
 // Zstandard frame (RFC 8878) follows the line. The snapshot in that frame has its own checksum and
-// digest. Older clients verify a backup by that checksum alone, so no feature level may change it.
+// digest. An older client verifies a backup by that checksum alone, so no feature level may change it.
 package backup
 
 import (

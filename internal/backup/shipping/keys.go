@@ -36,20 +36,6 @@ func (c *chain) writtenFor(recipients string) bool {
 	return !c.plaintext && !c.mixedKeys && c.base.manifest.Recipients == recipients
 }
 
-// noteUnknownKeys writes the note for a member whose version neither reports its keys nor writes notes.
-func (s *Shipper) noteUnknownKeys(ctx context.Context, h *history.History) error {
-	c := s.knowledge().chain
-	older := func(m member) bool {
-		return m.ships() && m.retention() == 0 && m.backup.GetLocation() == s.config.Store.String()
-	}
-	// The last poll may precede that member's upgrade, so a new one confirms it.
-	if c.base.manifest.Recipients == "" || c.mixedKeys ||
-		!slices.ContainsFunc(s.members.last(), older) || !slices.ContainsFunc(s.members.poll(ctx), older) {
-		return nil
-	}
-	return h.PutNote(ctx, history.Note{Kind: history.MixedKeys, Object: c.base.Name})
-}
-
 // noteMixedKeys tells all nodes if this node's segment that ends at last needs another key than the
 // newest base. Neither the name of an encrypted object nor its content reveals its recipients.
 func (s *Shipper) noteMixedKeys(ctx context.Context, h *history.History, last uint64) error {

@@ -28,7 +28,7 @@ type member struct {
 
 func (m member) ships() bool { return m.responds && m.backup != nil }
 
-// retention returns 0 for a version that reports neither its retention nor its recipients.
+// retention returns 0 for a member without a continuous backup.
 func (m member) retention() time.Duration {
 	return time.Duration(m.backup.GetRetentionMs()) * time.Millisecond
 }
@@ -98,7 +98,8 @@ func (m *Members) poll(ctx context.Context) (list []member) {
 // locations, because two different ones may lead to the same store.
 func longestRetention(own time.Duration, others []member) (longest time.Duration, unknown string) {
 	for _, m := range others {
-		if own = max(own, m.retention()); !m.known || (m.backup != nil && m.retention() == 0) {
+		own = max(own, m.retention())
+		if !m.known {
 			unknown = m.id
 		}
 	}
@@ -109,7 +110,7 @@ func longestRetention(own time.Duration, others []member) (longest time.Duration
 func (s *Shipper) keysAgree(others []member) bool {
 	return !slices.ContainsFunc(others, func(m member) bool {
 		return m.ships() && m.backup.GetLocation() == s.config.Store.String() &&
-			(m.backup.GetRecipientsHash() != s.recipients || (m.retention() == 0 && m.backup.GetEncrypted()))
+			m.backup.GetRecipientsHash() != s.recipients
 	})
 }
 
@@ -123,7 +124,6 @@ func (m member) difference(own *kvoncev1.ContinuousBackup) string {
 		return m.id + " has --backup-to, but this node does not"
 	case m.backup.GetLocation() != own.GetLocation() && !m.remote:
 		return fmt.Sprintf("%s has --backup-to %s", m.id, m.backup.GetLocation())
-	case m.retention() == 0:
 	case m.backup.GetRecipientsHash() != own.GetRecipientsHash():
 		return m.id + " has a different --backup-recipient"
 	case m.backup.GetRetentionMs() != own.GetRetentionMs():

@@ -43,29 +43,23 @@ func (r *rig) statusOf(_ context.Context, id string) (*kvoncev1.StatusResponse, 
 }
 
 func TestUnknownRetentionPostponesPruning(t *testing.T) {
-	for name, err := range map[string]error{"older version": nil, "unreachable": errors.New("no route to host")} {
-		t.Run(name, func(t *testing.T) {
-			withCluster(t, func(t *testing.T, r *rig) {
-				r.reports.Store(r.Nodes[2].ID, func() (*kvoncev1.StatusResponse, error) {
-					return &kvoncev1.StatusResponse{ContinuousBackup: &kvoncev1.ContinuousBackup{Location: "memory"}}, err
-				})
-				r.retention = 5 * time.Second
-				r.ship(r.Nodes[0])
-				r.awaitState(Current, r.Nodes[0])
-				first := r.bases()[0]
-				r.writeFor(40 * time.Second)
-				require.Equal(t, first, r.bases()[0])
-				r.reports.Delete(r.Nodes[2].ID)
-				r.within(time.Minute, "the first base is pruned", func() bool { return r.bases()[0] != first })
-			})
-		})
-	}
+	withCluster(t, func(t *testing.T, r *rig) {
+		r.reports.Store(r.Nodes[2].ID, func() (*kvoncev1.StatusResponse, error) { return nil, errors.New("no route to host") })
+		r.retention = 5 * time.Second
+		r.ship(r.Nodes[0])
+		r.awaitState(Current, r.Nodes[0])
+		first := r.bases()[0]
+		r.writeFor(40 * time.Second)
+		require.Equal(t, first, r.bases()[0])
+		r.reports.Delete(r.Nodes[2].ID)
+		r.within(time.Minute, "the first base is pruned", func() bool { return r.bases()[0] != first })
+	})
 }
 
 func TestDifferencesBetweenMembersAreNamed(t *testing.T) {
 	own := &kvoncev1.ContinuousBackup{Location: "/a", RetentionMs: 1000, RecipientsHash: "k"}
 	for want, other := range map[string]*kvoncev1.ContinuousBackup{
-		"":                                      {Location: "/a"}, // an older version
+		"":                                      own,
 		"n2 has no --backup-to":                 nil,
 		"n2 has --backup-to /b":                 {Location: "/b"},
 		"n2 has a different --backup-recipient": {Location: "/a", RetentionMs: 1000},

@@ -128,7 +128,7 @@ func (s *surveyor) observe(ctx context.Context, full bool) error {
 		return err
 	}
 	s.publish(&before, found)
-	return errors.Join(s.noteMixedKeys(ctx, s.history, s.knowledge().lastUploaded), s.noteUnknownKeys(ctx, s.history))
+	return s.noteMixedKeys(ctx, s.history, s.knowledge().lastUploaded)
 }
 
 func (s *surveyor) listNotes(ctx context.Context) ([]history.Note, error) {

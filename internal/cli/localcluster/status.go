@@ -174,8 +174,7 @@ func (c *Cluster) ready(all Survey) error {
 
 // featureLevelPending reports whether the feature level is about to rise: all members respond, and
 // none of them is known to be limited to the current level. A node can report ready before the
-// level rises, because it waits for the new level only briefly at startup, and a 0.2.0 node does
-// not wait at all.
+// level rises, because it waits for the new level only briefly at startup.
 func (all Survey) featureLevelPending(leader *kvoncev1.StatusResponse) bool {
 	level := leader.GetFeatureLevel() // 0 if the leader does not report it
 	return level > 0 && !slices.ContainsFunc(leader.GetMembers(), func(m *kvoncev1.Member) bool {

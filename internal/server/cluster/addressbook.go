@@ -102,10 +102,9 @@ func (b *addressBook) verified(members []raft.Server) (list []*kvoncev1.PeerAddr
 	return list
 }
 
-// ownAddress returns the Raft address that a node advertises. A 0.1.0 node sends only its initial
-// cluster list, so the address is taken from that list.
+// ownAddress returns the Raft address that a node advertises.
 func ownAddress(h *kvoncev1.PeerHello) string {
-	for _, a := range slices.Concat(h.GetAddresses(), h.GetInitialCluster()) {
+	for _, a := range h.GetAddresses() {
 		if a.GetNodeId() == h.GetNodeId() {
 			return a.GetRaftAddress()
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/datadir"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
@@ -39,12 +40,21 @@ func TestFirstHelloListsDirectoryIDsOfFounders(t *testing.T) {
 
 func TestPeerBelowFeatureLevelIsRejected(t *testing.T) {
 	p := newHandshake(&Config{ID: "n1", ClusterName: "c"}, datadir.Identity{})
-	h := &kvoncev1.PeerHello{Protocol: transport.PeerProtocol, ClusterName: "c", NodeId: "n2", Version: "v1", FeatureLevel: 1}
+	h := &kvoncev1.PeerHello{Protocol: transport.PeerProtocol, ClusterName: "c", NodeId: "n2", Version: "v1", FeatureLevel: 6}
+	require.ErrorContains(t, p.Check(h), "node n2 (version v1) supports feature level 6, but level 7 is required")
+	require.ErrorContains(t, p.Check(h), "stop all nodes and upgrade them")
+	h.FeatureLevel = fsm.MinServingLevel
 	require.NoError(t, p.Check(h))
-	p.identityChanged(func() datadir.Identity { return datadir.Identity{FeatureLevel: 2} })
-	require.ErrorContains(t, p.Check(h), "node n2 (version v1) supports feature level 1, but the cluster requires 2")
-	h.FeatureLevel = 2
+
+	p.identityChanged(func() datadir.Identity { return datadir.Identity{FeatureLevel: fsm.MinServingLevel + 1} })
+	require.ErrorContains(t, p.Check(h), "but level 8 is required; upgrade it")
+	h.FeatureLevel++
 	require.NoError(t, p.Check(h))
+}
+
+func TestHoldBelowTheMinimumLevelIsNotAdvertised(t *testing.T) {
+	p := newHandshake(&Config{ID: "n1", HoldLevel: 3}, datadir.Identity{FeatureLevel: 3})
+	require.EqualValues(t, fsm.MinServingLevel, p.Local().GetFeatureLevel())
 }
 
 // soleVoter returns the replica of a one-node cluster whose member is n1.

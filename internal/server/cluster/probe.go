@@ -234,7 +234,7 @@ func (p *Peers) diagnose(id string, h *kvoncev1.PeerHello, err error) string {
 		return err.Error()
 	}
 	isSelf := func(a *kvoncev1.PeerAddress) bool { return a.GetNodeId() == p.config.ID }
-	if len(h.GetAddresses()) > 0 && !slices.ContainsFunc(h.GetAddresses(), isSelf) {
+	if !slices.ContainsFunc(h.GetAddresses(), isSelf) {
 		return fmt.Sprintf("%s cannot reach this node at its advertised address %s", id, p.config.AdvertiseRaft)
 	}
 	return ""

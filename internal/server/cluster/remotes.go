@@ -71,7 +71,11 @@ func (r *Remotes) Succession(ctx context.Context, id, leader string, term uint64
 
 // Status implements replica.Remotes. It fails if the address belongs to another cluster.
 func (r *Remotes) Status(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
-	out, err := r.statusAt(ctx, address)
+	conn, err := r.client.get(address)
+	if err != nil {
+		return nil, err
+	}
+	out, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{})
 	if theirs := out.GetIncarnation(); len(theirs) > 0 && !r.isOwnCluster(theirs) {
 		return nil, fmt.Errorf("the node at %s belongs to another cluster; check --advertise-client", address)
 	}
@@ -83,15 +87,6 @@ func (r *Remotes) Status(ctx context.Context, address string) (*kvoncev1.StatusR
 func (r *Remotes) isOwnCluster(id []byte) bool {
 	stored := r.handshake.Cluster()
 	return bytes.Equal(id, stored[:]) || bytes.Equal(id, r.clusterID())
-}
-
-// statusAt returns the status of the node at a client address, whatever its cluster.
-func (r *Remotes) statusAt(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
-	conn, err := r.client.get(address)
-	if err != nil {
-		return nil, err
-	}
-	return kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{})
 }
 
 // PeerStatus implements service.Remotes.

@@ -21,10 +21,6 @@ const (
 	// contactRetention is how long this node retains the record of a contact with a node of another
 	// cluster.
 	contactRetention = 3 * splitCheckInterval
-	// committedSuccessorLevel is the first feature level at which nodes report their leader in the
-	// hello message. From this level on, a cluster claims to replace another only after it has
-	// committed an entry.
-	committedSuccessorLevel = 3
 )
 
 // foreignNodes tracks the nodes of other clusters that have the same name as this cluster. Such a
@@ -83,7 +79,7 @@ func (p *Peers) WatchSplit(ctx context.Context, k *replica.Replica, report func(
 			return
 		}
 		p.yieldToSuccessor(ctx, k, p.probeMembers(ctx, k.Members()))
-		alarm = p.splitAlarm(ctx, k, alarm)
+		alarm = p.splitAlarm(k, alarm)
 		report(alarm)
 	}
 }
@@ -94,15 +90,14 @@ func (p *Peers) WatchSplit(ctx context.Context, k *replica.Replica, report func(
 func (p *Peers) yieldToSuccessor(ctx context.Context, k *replica.Replica, peers []*kvoncev1.PeerHello) {
 	for _, h := range p.foreignNodes.recent() {
 		successor := idOf(h.GetClusterIncarnation())
-		if !p.supersededBy(ctx, h) || p.contests(successor) {
+		if !p.supersededBy(h) || p.contests(successor) {
 			continue
 		}
 		contests := func(peer *kvoncev1.PeerHello) bool { return containsID(peer.GetContested(), successor) }
-		follows := func(peer *kvoncev1.PeerHello) bool { return p.hasLeader(ctx, peer) }
 		switch {
 		case slices.ContainsFunc(peers, contests), p.hasQuorum(ctx):
 			p.contest(successor)
-		case k.Leader() != nil, slices.ContainsFunc(peers, follows), ctx.Err() != nil:
+		case k.Leader() != nil, slices.ContainsFunc(peers, (*kvoncev1.PeerHello).GetHasLeader), ctx.Err() != nil:
 			// The known leader may already be gone, so leave the decision to the next check.
 		default:
 			p.retire(p.dir.Supersede(successor, h.GetNodeId()))
@@ -124,22 +119,10 @@ func (p *Peers) contests(successor datadir.ID) bool {
 	return slices.Contains(p.dir.Identity().Contested, successor)
 }
 
-// supersededBy reports whether a node belongs to a successor that has committed an entry.
-func (p *Peers) supersededBy(ctx context.Context, h *kvoncev1.PeerHello) bool {
-	return containsID(h.GetReplaced(), p.dir.Identity().Cluster) &&
-		(h.GetFeatureLevel() >= committedSuccessorLevel || p.hasLeader(ctx, h))
-}
-
-// hasLeader reports whether the node that sent h knows of a leader in its own cluster.
-func (p *Peers) hasLeader(ctx context.Context, h *kvoncev1.PeerHello) bool {
-	// A newer node that holds a lower level reports its leader too.
-	if h.GetFeatureLevel() >= committedSuccessorLevel || h.GetHasLeader() {
-		return h.GetHasLeader()
-	}
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	s, _ := p.Remotes.statusAt(ctx, h.GetClientAddress()) // a node that does not respond counts as having no leader
-	return s.GetLeader() != nil && bytes.Equal(s.GetIncarnation(), h.GetClusterIncarnation())
+// supersededBy reports whether a node belongs to a successor. A cluster claims to replace another only
+// after it has committed an entry.
+func (p *Peers) supersededBy(h *kvoncev1.PeerHello) bool {
+	return containsID(h.GetReplaced(), p.dir.Identity().Cluster)
 }
 
 // hasQuorum uses a linearizable read to check that this cluster currently has a quorum.
@@ -165,10 +148,10 @@ func (p *Peers) relation(h *kvoncev1.PeerHello) string {
 
 // splitAlarm returns the text of the split-cluster alarm. It logs a message when the alarm is
 // raised or cleared.
-func (p *Peers) splitAlarm(ctx context.Context, k *replica.Replica, previous string) (text string) {
+func (p *Peers) splitAlarm(k *replica.Replica, previous string) (text string) {
 	for _, h := range p.foreignNodes.recent() {
 		live := k.Leader() != nil || p.contests(idOf(h.GetClusterIncarnation()))
-		if live && p.hasLeader(ctx, h) {
+		if live && h.GetHasLeader() {
 			text = fmt.Sprintf("node %s at %s serves %s cluster %x, while this node serves cluster %x",
 				h.GetNodeId(), ownAddress(h), p.relation(h), h.GetClusterIncarnation(), p.dir.Identity().Cluster)
 			break

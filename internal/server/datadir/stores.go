@@ -19,7 +19,7 @@ import (
 // Log stores.
 const (
 	LogInWAL  = "wal"    // raft-wal: one fsync per append
-	LogInBolt = "boltdb" // the BoltDB file that also holds the votes, as in 0.1.0: two fsyncs per append
+	LogInBolt = "boltdb" // the BoltDB file that also holds the votes: two fsyncs per append
 )
 
 // keptSnapshots is the number of snapshots retained on disk.

@@ -21,8 +21,6 @@ const (
 	// diskTransferInterval is the timeout of a leadership transfer away from a full disk, and the
 	// pause after it. Raft rejects writes during each attempt.
 	diskTransferInterval = 3 * time.Second
-	// admissionLevel is the lowest feature level of a release that rejects growth on full disks.
-	admissionLevel = 4
 )
 
 // diskSurvey tracks which voters have their files and free space. Every node runs one, so that a
@@ -67,12 +65,7 @@ func warns(s *kvoncev1.StatusResponse, name string) bool {
 	return slices.ContainsFunc(s.GetWarnings(), func(w *kvoncev1.Warning) bool { return w.GetName() == name })
 }
 
-// reportsFullDisk reports whether a member's disk is full. Release 0.3.0 reports only its free
-// space. Older releases report nothing, and are assumed to have space.
-func reportsFullDisk(s *kvoncev1.StatusResponse) bool {
-	return warns(s, diskFullWarning) ||
-		s.GetStorage().GetDiskFreeBytes() < workingSpaceOn(s.GetStorage().GetDiskTotalBytes())
-}
+func reportsFullDisk(s *kvoncev1.StatusResponse) bool { return warns(s, diskFullWarning) }
 
 // check decides whether the cluster must reject growth. That is the case if the voters that respond
 // and have space are not a quorum, so that commits depend on a full disk.
@@ -150,8 +143,7 @@ func (d *diskSurvey) collect(ctx context.Context) {
 // lost files would pass leadership on. Nor may it admit the writes that this node rejects.
 func (d *diskSurvey) mayLead(m *kvoncev1.Member) bool {
 	s := d.reports[m.GetId()].status
-	admitsMore := (d.disks.full.Load() != nil && m.GetFeatureLevel() < admissionLevel) ||
-		(d.disks.filesLost.Load() != nil && !warns(s, clusterFilesLostWarning))
+	admitsMore := d.disks.filesLost.Load() != nil && !warns(s, clusterFilesLostWarning)
 	return s.GetReady() && !s.GetClockAlarm() && !reportsFullDisk(s) && !warns(s, filesLostWarning) && !admitsMore
 }
 

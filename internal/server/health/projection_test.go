@@ -6,7 +6,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
 )
 
@@ -108,10 +107,4 @@ func TestOnlyEnforcedQuotasProduceWarnings(t *testing.T) {
 	require.Empty(t, quotaWarnings(off))
 	require.Empty(t, projectionWarnings(off))
 	require.Empty(t, projectionWarnings([]Quota{{Usage: Usage{Used: 5, Limit: 5}}}))
-
-	belowLevel3 := fsm.New()
-	for _, q := range append(usedQuotas(belowLevel3, largestConsumers{}), projectedQuotas(belowLevel3, projection{})...) {
-		setting, _ := fsm.SettingByName(q.Name)
-		require.Less(t, setting, fsm.InboxMemoryBytes, q.Name)
-	}
 }

@@ -89,10 +89,8 @@ func usedQuotas(view *fsm.State, largest largestConsumers) []Quota {
 	l.add(fsm.InboxConsumers, stats.Consumers, "")
 	addShared(fsm.InboxEntities, stats.Entities, largest.entities)
 	addShared(fsm.InboxDeadLetters, stats.Letters, largest.letters)
-	if view.Archives() {
-		addShared(fsm.InboxMemoryBytes, box.MemoryBytes(), largest.memory)
-		l.addShares(sizeOf(box.ScopeUsage(inbox.ScopeHTTP)), largest)
-	}
+	addShared(fsm.InboxMemoryBytes, box.MemoryBytes(), largest.memory)
+	l.addShares(sizeOf(box.ScopeUsage(inbox.ScopeHTTP)), largest)
 	if limit := l.limits[fsm.MaxClientsPerUser]; limit > 0 {
 		user, clients := registry.LargestUser()
 		l.quotas = append(l.quotas, Quota{Name: settingInfos[fsm.MaxClientsPerUser].Name, Usage: Usage{clients, limit}, User: user})
@@ -106,9 +104,7 @@ func projectedQuotas(view *fsm.State, p projection) []Quota {
 	l := quotaList{limits: view.Settings()}
 	l.add(fsm.InboxRecords, p.total.records, "")
 	l.add(fsm.InboxBytes, p.total.bytes, "")
-	if view.Archives() {
-		l.addShares(p.http, p.largest)
-	}
+	l.addShares(p.http, p.largest)
 	return l.quotas
 }
 

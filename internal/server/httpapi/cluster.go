@@ -23,7 +23,7 @@ func (a *api) cluster(w http.ResponseWriter, r *request) *problem.Details {
 	var newest, replayed, duplicates uint64
 	for _, m := range statuses {
 		newest, replayed = max(newest, m.GetAppliedIndex()), replayed+m.GetReplayed()
-		duplicates += max(m.GetDuplicates(), m.GetReplayed()) // nodes that run 0.2.0 or earlier report only replays
+		duplicates += m.GetDuplicates()
 		// A former leader that is partitioned from the cluster may still claim to be the leader.
 		if m.GetRole() == "leader" && m.GetTerm() >= leader.GetTerm() {
 			leader = m
@@ -34,7 +34,7 @@ func (a *api) cluster(w http.ResponseWriter, r *request) *problem.Details {
 		"cluster_name": self.GetClusterName(), "node": self.GetNodeId(), "loaded": stats.Loaded, "leader": leader.GetNodeId(),
 		"term": cmp.Or(leader.GetTerm(), stats.Term), "leader_changes": stats.LeaderChanges, "duplicates": duplicates,
 		"nodes": nodes, "writes": latenciesJSON(leader.GetWrites()), "replayed": replayed, "clients": stats.Clients, "keys": stats.Keys,
-		"write_count": cmp.Or(leader.GetWriteCount(), leader.GetWrites().GetCount()),
+		"write_count": leader.GetWriteCount(),
 		"messages": kvjson.Object{"uncertain": stats.Inbox.Uncertain, "dead_letters": stats.Inbox.Letters,
 			"in_progress": stats.Inbox.InProgress, "completed": stats.Inbox.Completed},
 		"waiting": objects(a.node.Waiting(r.Context(), maxWaiting), waitingJSON), "quotas": objects(stats.Quotas, quotaJSON),

@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"context"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
@@ -62,17 +61,6 @@ func TestClusterEndpointCountsEachDuplicateOnce(t *testing.T) {
 		}
 		require.Equal(t, duplicateCounts{Duplicates: 7, Replayed: 2}, countDuplicates(t, c.Others(leader)[0].Service))
 	})
-}
-
-// oldMember is a stub node in a cluster whose other member does not report a count of duplicates.
-type oldMember struct{ stubNode }
-
-func (oldMember) Survey(context.Context, *kvoncev1.StatusResponse) []*kvoncev1.StatusResponse {
-	return []*kvoncev1.StatusResponse{{Duplicates: 5, Replayed: 1}, {Replayed: 3}}
-}
-
-func TestClusterEndpointCountsReplaysReportedByOlderNodes(t *testing.T) {
-	require.Equal(t, duplicateCounts{Duplicates: 8, Replayed: 4}, countDuplicates(t, oldMember{}))
 }
 
 func TestClusterEndpointListsLongPendingConsumers(t *testing.T) {

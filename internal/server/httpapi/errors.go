@@ -68,8 +68,7 @@ func outcomeOf(o kvoncev1.Outcome) string { return cmp.Or(outcomes[o], problem.U
 // problemOf converts a failed response to HTTP problem details.
 func problemOf(r *kvoncev1.Response) *problem.Details {
 	p := newProblem(r.GetCode(), outcomeOf(r.GetOutcome()), r.GetMessage())
-	// A paused response uses the code INBOX_FULL, because clients from earlier releases retry on
-	// that code.
+	// A pause shares the code INBOX_FULL with an exhausted quota, but has its own status.
 	if r.GetPaused() {
 		p.Status, p.RetryAfterMs = http.StatusServiceUnavailable, retryAfterMs
 	}

@@ -14,8 +14,8 @@ import (
 // the operation's method and path pattern, and a different request with the same key is a conflict.
 // A failed comparison is recorded like any other response.
 //
-// The fingerprint is computed as in the first release. Once no member needs that old format, the
-// node replaces the fingerprint with the hash from the identity method.
+// The fingerprint only finds the records that were stored at feature level 1. For any other key,
+// the leader replaces it with the hash from the identity method.
 func (r *request) keyedRequest(key string, t *kvoncev1.Txn) *kvoncev1.ProcessKeyedRequest {
 	const principal = "" // package service fills in the user if authentication is enabled
 	joined := idempotencykey.Joined

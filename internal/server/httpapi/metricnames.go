@@ -10,8 +10,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// serveMetrics serves the metrics under the names that earlier releases used. With
-// ?names=snake_case, the Raft library's metrics are renamed to follow the Prometheus conventions.
+// serveMetrics serves the metrics with the Raft library's own names. With
+// ?names=snake_case, those are renamed to follow the Prometheus conventions.
 func serveMetrics(n Node, common prometheus.Gatherer) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		names := r.URL.Query()["names"]

@@ -15,8 +15,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// A registered client identifies itself and its write in query parameters. Older nodes reject
-// unknown parameters, whereas they would ignore headers and run the write without deduplication.
+// A registered client identifies itself and its write in query parameters. A node rejects an unknown
+// parameter, whereas it would ignore a misspelled header and run the write without deduplication.
 // Only the secret is a header, because proxies log URLs.
 const secretHeader = "Kvonce-Secret"
 
@@ -96,7 +96,7 @@ func (a *api) sendSequenced(w http.ResponseWriter, r *request, c *kvoncev1.Comma
 	}
 	out, p := a.callRegistered(w, r, hello, m)
 	// The header marks the responses that resolve the sequence number. The outcome alone cannot,
-	// because an older node reports its rejection of the parameters as "not_applied".
+	// because a node reports its rejection of an invalid parameter as "not_applied".
 	if out.GetIndex() > 0 && out.GetOutcome() != kvoncev1.Outcome_REFUSED {
 		setNumber(w, "Kvonce-Index", out.GetIndex())
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"crypto/rand"
 	"errors"
 	"os"
 	"path/filepath"
@@ -193,10 +194,10 @@ func TestQuotasFromLaterFeatureLevelsCanBeSetAtBootstrap(t *testing.T) {
 	c := newNetCluster(t, 1)
 	m := c.nodes[0]
 	m.config.Settings[fsm.InboxConsumerRecords] = 7
+	m.config.Settings[fsm.OpenMetrics] = 0
 	m.config.Settings[fsm.InboxRecords], m.config.Settings[fsm.HTTPKeyRecords] = 5e9, 2e9
 	c.start(m)
 	c.ready(m)
-	require.Eventually(t, func() bool { return m.view().Level() == fsm.FeatureLevel }, testTimeout, poll)
 	require.Equal(t, m.config.Settings, m.view().Settings())
 	require.Greater(t, m.view().Settings()[fsm.InboxRecords], uint64(100_000_000))
 }
@@ -208,12 +209,12 @@ func TestRecoveryRejectsACorruptArchive(t *testing.T) {
 	t.Parallel()
 	c := archivingCluster(t, 1)
 	m := c.nodes[0]
-	m.config.HoldLevel = 4 // sealing would compress the result
 	c.start(m)
 	c.ready(m)
 	k := c.open()
-	const result = "a result that is stored uncompressed"
-	_, err := k.Consumer("c").Process(t.Context(), client.Message{Key: "m"}, nil, client.RecordResult([]byte(result)))
+	result := make([]byte, 4096) // Random bytes appear in the file as they are, despite its compression.
+	_, _ = rand.Read(result)
+	_, err := k.Consumer("c").Process(t.Context(), client.Message{Key: "m"}, nil, client.RecordResult(result))
 	require.NoError(t, errors.Join(err, k.Close(t.Context())))
 	require.Eventually(t, func() bool { return m.view().Inbox().Extent().Len() == 1 }, testTimeout, poll)
 	c.snapshot(m)
@@ -222,7 +223,7 @@ func TestRecoveryRejectsACorruptArchive(t *testing.T) {
 	for _, name := range m.archivePaths("archive*/*.sst") {
 		content, err := os.ReadFile(name)
 		require.NoError(t, err)
-		require.NoError(t, os.WriteFile(name, bytes.ReplaceAll(content, []byte("uncompressed"), []byte("Uncompressed")), 0o600))
+		require.NoError(t, os.WriteFile(name, bytes.ReplaceAll(content, result[2000:2016], make([]byte, 16)), 0o600))
 	}
 	_, err = datadir.Recover(m.config.DataDir, "", false)
 	require.ErrorContains(t, err, "the message archive is corrupt")

@@ -18,12 +18,11 @@ func configWithAddresses(raft, clients string) Config {
 
 func TestValidationErrorsMentionTheInvalidFlag(t *testing.T) {
 	for want, invalidate := range map[string]func(*Config){
-		"--id is missing":                      func(c *Config) { c.ID = "" },
-		"--initial-cluster is missing":         func(c *Config) { c.InitialCluster = nil },
-		"set --listen-raft":                    func(c *Config) { c.ListenRaft = "127.0.0.1:4201" },
-		"--require-tls needs --tls-cert":       func(c *Config) { c.RequireTLS = true },
-		"kvclient settings set open_metrics=0": func(c *Config) { c.Settings[fsm.OpenMetrics] = 0 },
-		"use --require-tls":                    func(c *Config) { c.Settings[fsm.RequireTLS] = 1 },
+		"--id is missing":                func(c *Config) { c.ID = "" },
+		"--initial-cluster is missing":   func(c *Config) { c.InitialCluster = nil },
+		"set --listen-raft":              func(c *Config) { c.ListenRaft = "127.0.0.1:4201" },
+		"--require-tls needs --tls-cert": func(c *Config) { c.RequireTLS = true },
+		"use --require-tls":              func(c *Config) { c.Settings[fsm.RequireTLS] = 1 },
 		"n1 and n2 are both at 10.0": func(c *Config) {
 			c.InitialCluster = append(c.InitialCluster, Peer{ID: "n2", RaftAddress: c.ListenRaft})
 		},

@@ -23,8 +23,7 @@ import (
 // errUnauthenticated means that authentication is enabled and the credentials match no user.
 var errUnauthenticated = errors.New("authentication failed")
 
-// permissionError names a missing permission. Version 0.3.0 of kvclient parses the prefix of the
-// error message, "user NAME needs".
+// permissionError names a missing permission.
 type permissionError struct {
 	user string
 	need access.Need

@@ -314,10 +314,6 @@ func rangeOf(name string) string {
 	}
 	d := fsm.SettingInfos()[s]
 	text := fmt.Sprintf("%s must be %d to %d %s", name, d.Min, d.Max, d.Unit)
-	if limit := s.MaxAt(fsm.GenerationsLevel - 1); limit < d.Max {
-		text += fmt.Sprintf(", and at most %d below feature level %d; if the cluster is still below it, "+
-			"'kvclient status' shows which members to start or upgrade", limit, fsm.GenerationsLevel)
-	}
 	if s == fsm.ClientTTL {
 		text += ", and between client_ttl_min_ms and client_ttl_max_ms"
 	}

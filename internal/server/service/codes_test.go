@@ -151,7 +151,7 @@ func TestErrorForUnknownNameIncludesObjectKind(t *testing.T) {
 func TestPermissionErrorIncludesUserName(t *testing.T) {
 	out := responseToError(&permissionError{user: "anna"})
 	require.Equal(t, "anna", out.GetUser())
-	require.Regexp(t, "^user anna needs ", out.GetMessage(), "version 0.3.0 of kvclient parses this")
+	require.Regexp(t, "^user anna needs ", out.GetMessage())
 }
 
 func TestRejectedLocksAndEphemeralKeysNameTheRemedy(t *testing.T) {

@@ -28,8 +28,8 @@ type disks struct {
 type diskNode struct {
 	*service.Service
 	free, total atomic.Uint64
-	// release changes the node's status to what an older release reports.
-	release atomic.Pointer[func(*kvoncev1.StatusResponse)]
+	// distort changes the status that the node reports.
+	distort atomic.Pointer[func(*kvoncev1.StatusResponse)]
 	frozen  atomic.Bool
 }
 
@@ -67,7 +67,7 @@ func (d *disks) PeerStatus(ctx context.Context, id string) (*kvoncev1.StatusResp
 		return nil, ctx.Err()
 	}
 	out := d.nodes[id].Describe()
-	if change := d.nodes[id].release.Load(); change != nil {
+	if change := d.nodes[id].distort.Load(); change != nil {
 		(*change)(out)
 	}
 	if out.GetRole() == "" {
@@ -183,7 +183,7 @@ func TestFullDiskReplaysAWriteThatIsStillInFlight(t *testing.T) {
 		caller := Register(t, l, "a", 60_000).Caller
 		full, stop := watchedService(t, c, service.Identity{Disk: func() (uint64, uint64) { return 0, gib }})
 		defer stop()
-		require.Contains(t, warningsByName(full), "cluster_disk_full")
+		require.Eventually(t, func() bool { return warningsByName(full)["cluster_disk_full"] != "" }, time.Minute, time.Millisecond)
 		first, retry := make(chan *kvoncev1.Response, 1), make(chan *kvoncev1.Response, 1)
 		l.Service.Do(caller, Increment(1, "n"), func(out *kvoncev1.Response) { first <- out })
 		full.Do(caller, Increment(1, "n"), func(out *kvoncev1.Response) { retry <- out })
@@ -202,31 +202,10 @@ func TestFullLeaderTransfersLeadershipAndBlocksNobody(t *testing.T) {
 		if third == c.Leader() {
 			third = c.Others(full)[1]
 		}
-		d.nodes[third.ID].release.Store(new(func(s *kvoncev1.StatusResponse) { s.Role = "" }))
+		d.nodes[third.ID].distort.Store(new(func(s *kvoncev1.StatusResponse) { s.Role = "" }))
 		d.setFree(0, full)
 		require.Equal(t, kvoncev1.Code_KEY_SPACE_FULL, d.put(c), "with a voter down, the quorum needs the full node")
 	})
-}
-
-func TestDiskAdmissionWithOlderMembers(t *testing.T) {
-	for name, x := range map[string]struct {
-		release func(*kvoncev1.StatusResponse)
-		want    kvoncev1.Code
-	}{
-		"0.2.0 reports no space":   {func(s *kvoncev1.StatusResponse) { s.Storage, s.Warnings = nil, nil }, kvoncev1.Code_OK},
-		"0.3.0 reports only space": {func(s *kvoncev1.StatusResponse) { s.Warnings = nil }, kvoncev1.Code_KEY_SPACE_FULL},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withDisks(t, 3, func(t *testing.T, c *Cluster, d *disks) {
-				old := c.Others(c.Leader())
-				for _, m := range old {
-					d.nodes[m.ID].release.Store(&x.release)
-				}
-				d.setFree(mib, old...)
-				require.Equal(t, x.want, d.put(c))
-			})
-		})
-	}
 }
 
 func TestDiskThresholdSuitsSmallAndSharedVolumes(t *testing.T) {

@@ -39,9 +39,8 @@ func TestConsumerAtItsShareIsToldHowToFreeIt(t *testing.T) {
 
 func TestPermanentLockHolderIsReportedUntilItIsDeleted(t *testing.T) {
 	const key = "job#00000000000000000001"
-	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
-		inboxUser{t, c.Leader(), "writer"}.mustSend(`unregistered {put {key: "` + key + `"}}`)
-		u := inboxUser{t, enableAuth(t, c), "chief"} // this raises the feature level
+	Run(t, 1, WithOldLog(3, key), func(t *testing.T, c *Cluster) {
+		u := inboxUser{t, enableAuth(t, c), "chief"}
 		warnings := u.node.Service.Warnings()
 		require.Len(t, warnings, 1)
 		require.Equal(t, "unowned_lock_keys", warnings[0].Name)

@@ -24,18 +24,16 @@ func startForwarded(s *service.Service, r *kvoncev1.Request) <-chan *kvoncev1.Re
 	return out
 }
 
-// muteLeader accepts a stream and its requests, and never responds. With an error, it rejects the
-// stream instead.
+// muteLeader accepts a stream and its requests, and never responds.
 type muteLeader struct {
 	service.Remotes
-	err      error
 	ctx      context.Context
 	accepted bool
 }
 
 func (l *muteLeader) OpenForwarding(ctx context.Context, _ string) (forwarding.Stream, error) {
 	l.ctx = ctx
-	return l, l.err
+	return l, nil
 }
 
 func (l *muteLeader) Send(*kvoncev1.CallFrame) error { return nil }
@@ -76,18 +74,6 @@ func TestG4RequestForwardedToAFrozenLeaderIsUnknown(t *testing.T) {
 		c.Isolate(leader)
 		requireResponse(t, kvoncev1.Code_LEADERSHIP_LOST, kvoncev1.Outcome_UNKNOWN, <-out)
 		require.Zero(t, s.Budgets().WriteBytes.Stats().Used)
-	})
-}
-
-func TestOlderLeaderIsNamedInsteadOfForwarding(t *testing.T) {
-	Run(t, 2, nil, func(t *testing.T, c *Cluster) {
-		leader := c.Leader()
-		c.WaitRecords()
-		older := &muteLeader{err: status.Error(codes.Unimplemented, "unknown service")}
-		out := <-startForwarded(service.Beside(c.Others(leader)[0].Replica, older), Put("k", "v"))
-		requireResponse(t, kvoncev1.Code_NOT_LEADER, kvoncev1.Outcome_REFUSED, out)
-		require.Equal(t, leader.ID, out.GetLeader().GetNodeId())
-		require.Contains(t, out.GetMessage(), "after an upgrade")
 	})
 }
 

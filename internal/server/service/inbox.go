@@ -156,7 +156,8 @@ func inboxResultTo(a *inbox.Answer) *kvoncev1.InboxResult {
 
 // addClusterLimits adds the feature level and the payload limit to an inbox result, because the
 // worker's next call must respect them. Workers cannot look up these values, because they may lack
-// permission to read the status or the settings.
+// permission to read the status or the settings. Without the level, the clients of 0.10.0 would
+// behave as at level 2.
 func (q *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
 	status := r.GetStatus()
 	if status == kvoncev1.InboxResult_GRANTED || status == kvoncev1.InboxResult_COMPARE_FAILED || r.GetWantsPayload() {
@@ -167,7 +168,7 @@ func (q *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
 
 // inboxView runs an inbox query against a state.
 func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView, more bool, err error) {
-	if err := checkFilter(view, m); err != nil {
+	if err := checkFilter(m); err != nil {
 		return nil, false, err
 	}
 	out = &kvoncev1.InboxView{}

@@ -151,7 +151,7 @@ func eachLetter(box *inbox.Inbox, c inbox.ConsumerKey, m *kvoncev1.ListDeadLette
 }
 
 // checkFilter rejects a filter that could never match.
-func checkFilter(view *fsm.State, m *kvoncev1.InboxRead) error {
+func checkFilter(m *kvoncev1.InboxRead) error {
 	f := filterOf(m)
 	since, until := f.GetSinceUnixMs(), f.GetUntilUnixMs()
 	switch {
@@ -159,8 +159,6 @@ func checkFilter(view *fsm.State, m *kvoncev1.InboxRead) error {
 		return invalid("reason", "applies only to dead letters")
 	case until != 0 && until <= since:
 		return invalid("until", "must be later than since")
-	case max(since, until) > 0 && view.Level() < 4:
-		return invalid("time range", "requires feature level 4; select by minimum age instead")
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/prototext"
 
+	"github.com/kvonce/kvonce/fsm"
 	. "github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -53,18 +54,13 @@ func TestInboxStatsRequireAccessToAllConsumers(t *testing.T) {
 	})
 }
 
-func TestReleasingAMessageRequiresFeatureLevel3(t *testing.T) {
+func TestReleasedMessageKeepsItsFailure(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		worker := inboxUser{t, c.Leader(), "writer"}
 		grant := worker.result(beginMail)
-		require.EqualValues(t, 1, grant.GetFeatureLevel())
+		require.EqualValues(t, fsm.FeatureLevel, grant.GetFeatureLevel())
 		require.EqualValues(t, 64<<10, grant.GetPayloadLimit())
 		const release = mailMessage + `release {fence: 1 reason: "timeout"}`
-		for _, call := range []string{release, mailMessage + `retry {}`, `pause {all: true}`, `consumer: "mail" resume {}`} {
-			out := worker.call(call)
-			require.Equal(t, kvoncev1.Code_UNKNOWN_COMMAND, out.GetCode(), call)
-			require.Zero(t, out.GetIndex(), "%s reached the log", call)
-		}
 
 		l := enableAuth(t, c)
 		require.Equal(t, kvoncev1.Code_NOT_ALLOWED, inboxUser{t, l, "reader"}.call(release).GetCode())
@@ -73,7 +69,6 @@ func TestReleasingAMessageRequiresFeatureLevel3(t *testing.T) {
 		require.Equal(t, []any{uint64(1), "timeout", true}, []any{record.Failures, record.LastError, record.MaybeSent})
 		next := worker.result(beginMail)
 		require.Equal(t, []any{uint64(1), true, grant.DownstreamKey}, []any{next.Failures, next.MaybeSent, next.DownstreamKey})
-		require.GreaterOrEqual(t, next.GetFeatureLevel(), uint32(3))
 	})
 }
 
@@ -103,8 +98,8 @@ func TestRetryAndPauseRequireOperatorAndAreAudited(t *testing.T) {
 	})
 }
 
-// A paused consumer must be reported with a retryable code. Clients from earlier releases
-// acknowledge a message if they get an unknown status, and drop it if they get INVALID_ARGUMENT.
+// A paused consumer must be reported with a retryable code. A client would drop the message if it
+// got INVALID_ARGUMENT.
 func TestPausedConsumerReturnsRetryableCode(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		u := inboxUser{t, enableAuth(t, c), "chief"}

@@ -11,7 +11,7 @@ import (
 )
 
 // getMessage reads one message. A stopped message without a record is reported separately, because
-// older clients expect every message to have a state.
+// clients expect every message to have a state.
 func getMessage(box *inbox.Inbox, k inbox.Key, out *kvoncev1.InboxView) {
 	if r, ok := box.Get(k); ok {
 		out.Messages = []*kvoncev1.MessageRecord{messageTo(r)}
@@ -35,21 +35,13 @@ func unrecordedTo(s *inbox.StopRecord) *kvoncev1.MessageRecord {
 	return &kvoncev1.MessageRecord{MessageKey: []byte(s.Message), SinceMs: s.Since, CreatedMs: s.Since}
 }
 
-// addStops marks the stopped messages in a result. It also removes the versions below the feature
-// level that maintains them, because there they would not reflect every change.
+// addStops marks the stopped messages in a result.
 func addStops(view *fsm.State, c inbox.ConsumerKey, out *kvoncev1.InboxView) {
-	box, versioned := view.Inbox(), view.Level() >= fsm.StopLevel
+	box := view.Inbox()
 	for _, m := range slices.Concat(out.GetMessages(), out.GetStopped()) {
-		if !versioned {
-			m.Version = ""
-		} else if s, ok := box.Stopped(inbox.Key{ConsumerKey: c, Message: string(m.GetMessageKey())}); ok {
+		if s, ok := box.Stopped(inbox.Key{ConsumerKey: c, Message: string(m.GetMessageKey())}); ok {
 			r, _ := box.Get(s.Key)
 			m.Stopped, m.StopReason, m.StoppedMs, m.Version = true, s.Reason, s.Since, inbox.MessageVersion(r, s)
-		}
-	}
-	for _, d := range out.GetDeadLetters() {
-		if !versioned {
-			d.Version = ""
 		}
 	}
 }

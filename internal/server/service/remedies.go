@@ -31,9 +31,6 @@ func registrationItem(view *fsm.State, claim access.Claim, reg registry.Registra
 	if known = known && rules.Enabled; known {
 		reg.Verifier = ownedBy(u.Name, reg.Verifier)
 	}
-	if view.Level() < fsm.OperatorLevel {
-		return &fsm.Item{Kind: fsm.ItemRegister, Register: reg}
-	}
 	if known {
 		reg.User = u.Name
 	}

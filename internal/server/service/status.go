@@ -134,7 +134,7 @@ type Stats struct {
 	// cluster rejects writes for that reason.
 	FilesLost, ClusterFilesLost bool
 	DiskSlow                    bool
-	// Quotas holds the quotas that are enforced at the current feature level. Projected holds the
+	// Quotas holds the usage of each quota. Projected holds the
 	// usage that the quotas will reach if traffic continues at the current rate.
 	Quotas, Projected []health.Quota
 	Forecasts         []health.Forecast

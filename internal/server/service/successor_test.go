@@ -10,9 +10,11 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func reportUnready(s *kvoncev1.StatusResponse)  { s.Ready = false }
-func reportBehind(s *kvoncev1.StatusResponse)   { s.AppliedIndex = 1 }
-func reportFullDisk(s *kvoncev1.StatusResponse) { s.Storage.DiskFreeBytes = 0 }
+func reportUnready(s *kvoncev1.StatusResponse) { s.Ready = false }
+func reportBehind(s *kvoncev1.StatusResponse)  { s.AppliedIndex = 1 }
+func reportFullDisk(s *kvoncev1.StatusResponse) {
+	s.Warnings = []*kvoncev1.Warning{{Name: "disk_full"}}
+}
 func reportLostFiles(s *kvoncev1.StatusResponse) {
 	s.Warnings = []*kvoncev1.Warning{{Name: "files_lost"}}
 }
@@ -33,8 +35,8 @@ func TestHandOverChoosesTheFitterVoter(t *testing.T) {
 				for i := range 8 { // The voter that responded last varies.
 					l := c.Leader()
 					worse, better := c.Others(l)[i%2], c.Others(l)[1-i%2]
-					d.nodes[worse.ID].release.Store(&reports.worse)
-					d.nodes[better.ID].release.Store(&reports.better)
+					d.nodes[worse.ID].distort.Store(&reports.worse)
+					d.nodes[better.ID].distort.Store(&reports.better)
 					time.Sleep(2500 * time.Millisecond)
 					require.NoError(t, l.HandOver(t.Context()))
 					require.Equal(t, better.ID, c.Leader().ID)
@@ -49,7 +51,7 @@ func TestHandOverSkipsAFitVoterThatHasJustFailed(t *testing.T) {
 		l := c.Leader()
 		unready := reportUnready
 		for _, m := range c.Others(l)[1:] {
-			d.nodes[m.ID].release.Store(&unready)
+			d.nodes[m.ID].distort.Store(&unready)
 		}
 		time.Sleep(2500 * time.Millisecond)
 		c.Crash(c.Others(l)[0])

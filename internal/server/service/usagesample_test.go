@@ -20,7 +20,6 @@ import (
 // watchedService returns a Service that samples the leader's usage until the returned stop function
 // is called.
 func watchedService(t *testing.T, c *Cluster, self service.Identity) (s *service.Service, stop func()) {
-	c.Leader()
 	self.ID = c.Leader().ID
 	s = service.New(self, nil)
 	s.Start(c.Leader().Replica, nil)

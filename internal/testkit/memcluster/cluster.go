@@ -71,6 +71,7 @@ func (c *Cluster) bootstrap(m *Node) {
 	conf.LocalID = raft.ServerID(m.ID)
 	_, unused := raft.NewInmemTransport("x")
 	require.NoError(c.t, raft.BootstrapCluster(conf, m.Disk, m.Disk, m.Snapshots, unused, members))
+	c.storeOldLog(m)
 }
 
 // Wipe resets the disk of a stopped node to its bootstrap state, so that the node is as far behind

@@ -40,10 +40,11 @@ type Node struct {
 	*replica.Replica
 	Service *service.Service
 	// Fatal receives the errors that would terminate a real process.
-	Fatal chan error
-	alive context.Context // done when the node crashes
-	stop  context.CancelFunc
-	done  chan struct{}
+	Fatal  chan error
+	oldLog []fsm.Entry     // see WithOldLog
+	alive  context.Context // done when the node crashes
+	stop   context.CancelFunc
+	done   chan struct{}
 }
 
 // Slowly gives a node a slow disk. Pass Slowly to New or Run as the function that configures

@@ -74,7 +74,7 @@ func (l *Link) Run(open func(context.Context) (Stream, error)) {
 	var sender sync.WaitGroup
 	stream, err := open(l.ctx)
 	if err == nil {
-		// Wait for the leader to accept the stream, because an older one does not.
+		// Wait for the leader to accept the stream, so that a failure to open it leaves no outcome unknown.
 		_, err = stream.Recv()
 	}
 	if err == nil {

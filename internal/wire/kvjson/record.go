@@ -67,8 +67,7 @@ func Decision(r *kvoncev1.CommandResult, now uint64) Object {
 	return o
 }
 
-// addFailures adds the failure information of an inbox result to o. It omits zero values, because
-// below feature level 3 a zero means "unknown" rather than "none".
+// addFailures adds the failure information of an inbox result to o. It omits zero values.
 func addFailures(o Object, i *kvoncev1.InboxResult) {
 	if i.GetFailures() > 0 {
 		o["failures"] = i.GetFailures()
@@ -85,7 +84,7 @@ func addCrashes(o Object, lostGrants, crashes uint64) {
 	}
 }
 
-// addVersion adds a version to o. There is none below feature level 4.
+// addVersion adds a version to o, unless it is empty.
 func addVersion(o Object, version string) {
 	if version != "" {
 		o["version"] = version

@@ -14,12 +14,11 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// reopenInterval limits how often Conn tries to open a stream to a server that does not support
-// multiplexing.
+// reopenInterval limits how often Conn tries to open a stream after a failure.
 const reopenInterval = time.Second
 
 // Conn is a client connection whose unary calls share one stream. Until the server accepts the
-// stream, Conn sends ordinary unary calls instead. An older server never accepts the stream.
+// stream, Conn sends ordinary unary calls instead.
 // Closing the underlying connection closes the stream.
 type Conn struct {
 	grpc.ClientConnInterface

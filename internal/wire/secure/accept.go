@@ -11,8 +11,8 @@ import (
 // case no client can connect.
 const noCertificateHint = ", but the node has no certificate: start it with --tls-cert, --tls-key and --tls-ca"
 
-// ErrPlain is the error for a rejected plaintext connection. Clients from earlier releases match on
-// its text, so the text must not change.
+// ErrPlain is the error for a rejected plaintext connection. Clients match on its text, so the
+// text must not change.
 var ErrPlain = errors.New("this port takes TLS alone")
 
 // ErrNoKeys reports that the remote side started a TLS handshake, but this node has no certificate.

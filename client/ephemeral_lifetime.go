@@ -9,8 +9,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// clockStepMargin allows for a leader of version 0.9.0, which a cluster still accepts as a member. Its
-// timestamps can lag real time by up to 200 ms, and its clock later catches up.
+// clockStepMargin allows for a leader of version 0.9.0, which a cluster still accepts as a member.
+// Its timestamps can lag real time by up to 200 ms, and its clock later catches up.
 const clockStepMargin = 250 * time.Millisecond
 
 // checksPerLifetime is how many times a lifetime checks the clock before its deadline. A single

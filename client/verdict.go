@@ -13,7 +13,8 @@ import (
 //
 //	_, err := inbox.IfVersion(d.Version).Retry(ctx, d)
 //
-// An empty version makes a verdict return [ErrInvalid], so that a condition is never dropped by mistake.
+// An empty version makes a verdict return [ErrInvalid], so that a condition is never dropped by
+// mistake.
 func (x Inbox) IfVersion(version string) Inbox {
 	x.version, x.conditional = version, true
 	return x

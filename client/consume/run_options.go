@@ -46,7 +46,7 @@ func WithMaxPendingBytes(n int) RunOption { return func(c *runConfig) { c.maxPen
 func WithDrainTimeout(d time.Duration) RunOption { return func(c *runConfig) { c.drainTimeout = d } }
 
 // WithMaxCrashes sets how often a message may crash its worker, for example by exhausting its
-// memory. The default is 3; 0 turns crash isolation off. A cluster needs feature level 4 for it.
+// memory. The default is 3; 0 turns crash isolation off.
 //
 // A message that was in flight during two crashes runs with no other handler active, and only
 // crashes during such attempts count. The other handlers resume if it takes over 5 minutes. At the

@@ -257,14 +257,12 @@ func TestWebhooksWithAuthentication(t *testing.T) {
 	address, stop := start()
 	t.Cleanup(stop)
 	anonymous := connect(t, client.WithEndpoints(address))
-	require.Eventually(t, func() bool {
-		_, err := anonymous.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{}})
-		return err == nil
-	}, time.Minute, 20*time.Millisecond, "a new cluster takes a moment to raise its feature level")
+	_, err := anonymous.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{}})
+	require.NoError(t, err)
 	root := connectAs(t, anonymous, address, "root", &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})
 	m := webhooks(connectAs(t, anonymous, address, "receiver",
 		&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Name: []byte("stripe")}))
-	_, err := root.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
+	_, err = root.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
 	require.NoError(t, err)
 
 	// A misconfigured receiver must respond with a status that makes the provider retry.

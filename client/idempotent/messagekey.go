@@ -49,7 +49,7 @@ func (r *run) handleWithLegacyRecord(ctx context.Context) (client.Receipt, error
 	return receipt, err
 }
 
-// executeCurrent runs the request under its current key, or under the key that its record refers to.
+// executeCurrent runs the request under its current key, or the key that its record refers to.
 func (r *run) executeCurrent(ctx context.Context) (client.Receipt, error) {
 	receipt, err := r.execute(ctx, r.message)
 	if target, ok := httponce.DecodeReference(receipt.Result); ok {

@@ -119,10 +119,8 @@ func TestHandlerOutlivesItsLease(t *testing.T) {
 			inbox := s.Client.Inbox()
 			first := s.post(t.Context(), httptest.NewRecorder(), func(w http.ResponseWriter, r *http.Request) {
 				defer func() { _, _ = io.WriteString(w, "end") }() // as an inner compressor does
-				assert.Eventually(t, func() bool {                 // A new cluster has yet to raise its feature level.
-					_, err := inbox.Stop(t.Context(), s.Service, key, "to refuse renewals")
-					return err == nil
-				}, time.Minute, 20*time.Millisecond)
+				_, err := inbox.Stop(t.Context(), s.Service, key, "to refuse renewals")
+				assert.NoError(t, err)
 				s.awaitLog("the lease was lost")
 				assert.Eventually(t, func() bool {
 					if c.fenced { // This fails until the lease has also expired in the cluster.

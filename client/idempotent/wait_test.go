@@ -81,10 +81,8 @@ func TestRetryDoesNotWaitWithoutACaller(t *testing.T) {
 
 func TestRetryDoesNotWaitForAStoppedRequest(t *testing.T) {
 	s := newContended(t, time.Minute)
-	require.Eventually(t, func() bool { // A new cluster has yet to raise its feature level.
-		_, err := s.Client.Inbox().Stop(t.Context(), s.Service, "request 9:sk_secret,4:POST,1:/,1:k,", "stuck")
-		return err == nil
-	}, time.Minute, 20*time.Millisecond)
+	_, err := s.Client.Inbox().Stop(t.Context(), s.Service, "request 9:sk_secret,4:POST,1:/,1:k,", "stuck")
+	require.NoError(t, err)
 	require.Equal(t, http.StatusConflict, s.retry().Code)
 	require.Equal(t, 1, s.rejections())
 }

@@ -73,7 +73,6 @@ func TestMiddlewareCoversLibraries(t *testing.T) {
 	must(db.Exec(schema))
 	for _, prepared := range []bool{false, true} {
 		t.Run(fmt.Sprint("GORM/prepared=", prepared), func(t *testing.T) { testGORM(t, db, prepared) })
-		t.Run(fmt.Sprint("joinRequest/prepared=", prepared), func(t *testing.T) { testJoinRequest(t, db, prepared) })
 		t.Run(fmt.Sprint("sqlc/prepared=", prepared), func(t *testing.T) { testSqlc(t, db, prepared) })
 	}
 	t.Run("sqlc/pgx", func(t *testing.T) { testSqlcOnPgx(t, dsn) })

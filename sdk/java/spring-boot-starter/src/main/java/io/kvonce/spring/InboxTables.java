@@ -34,9 +34,9 @@ final class InboxTables {
     record Tables(Dialect dialect, SqlInbox inbox) {
     }
 
-    InboxTables(KvonceProperties properties, Settings settings) {
+    InboxTables(KvonceProperties properties) {
         this.properties = properties.sql();
-        schema = settings.sql().schema();
+        schema = properties.sql().schema();
     }
 
     /** Returns the checked tables of the selected tenant, or throws a {@link Failure}. Only the first use connects. */

@@ -21,10 +21,10 @@ import org.springframework.util.ClassUtils;
  * may need.
  */
 final class KafkaSends implements BeanPostProcessor {
-    private final ObjectProvider<Settings> settings;
+    private final ObjectProvider<KvonceProperties> properties;
 
-    KafkaSends(ObjectProvider<Settings> settings) {
-        this.settings = settings;
+    KafkaSends(ObjectProvider<KvonceProperties> properties) {
+        this.properties = properties;
     }
 
     @Override
@@ -32,7 +32,7 @@ final class KafkaSends implements BeanPostProcessor {
         // A template's factory need not be a bean. A routing template has no single factory.
         Object factory = bean instanceof KafkaTemplate<?, ?> template && !(bean instanceof RoutingKafkaTemplate)
                 ? template.getProducerFactory() : bean;
-        if (factory instanceof DefaultKafkaProducerFactory<?, ?> producers && settings.getObject().enabled()) {
+        if (factory instanceof DefaultKafkaProducerFactory<?, ?> producers && properties.getObject().enabled()) {
             watch(producers);
         }
         return bean;

@@ -39,7 +39,7 @@ import org.springframework.kafka.config.KafkaListenerEndpointRegistry;
  * the order of Boot's auto-configurations, or on their packages, which differ between versions.
  */
 @AutoConfiguration
-@EnableConfigurationProperties({KvonceProperties.class, Settings.class})
+@EnableConfigurationProperties(KvonceProperties.class)
 public final class KvonceAutoConfiguration {
     KvonceAutoConfiguration() {
     }
@@ -61,14 +61,13 @@ public final class KvonceAutoConfiguration {
     }
 
     @Bean
-    InboxTables kvonceInboxTables(KvonceProperties properties, Settings settings) {
-        return new InboxTables(properties, settings);
+    InboxTables kvonceInboxTables(KvonceProperties properties) {
+        return new InboxTables(properties);
     }
 
     @Bean
-    Listeners kvonceListeners(KvonceProperties properties, Settings settings, InboxTables tables,
-            ConfigurableApplicationContext context) {
-        return new Listeners(properties, settings, tables, context);
+    Listeners kvonceListeners(KvonceProperties properties, InboxTables tables, ConfigurableApplicationContext context) {
+        return new Listeners(properties, tables, context);
     }
 
     @Bean
@@ -84,11 +83,11 @@ public final class KvonceAutoConfiguration {
     @Bean
     @ConditionalOnMissingBean
     @Conditional(HasEndpoints.class)
-    Client kvonceClient(KvonceProperties properties, Settings settings) {
+    Client kvonceClient(KvonceProperties properties) {
         KvonceProperties.Cluster cluster = properties.cluster();
         ClientBuilder builder = Client.builder().endpoints(cluster.endpoints()).timeout(cluster.timeout());
         Optional.ofNullable(cluster.token()).ifPresent(builder::token);
-        Predicate<Path> needed = file -> settings.enabled() || Files.exists(file); // Tests lack production's files.
+        Predicate<Path> needed = file -> properties.enabled() || Files.exists(file); // Tests lack production's files.
         Optional.ofNullable(cluster.tokenFile()).map(Path::of).filter(needed).ifPresent(builder::tokenFile);
         Optional.ofNullable(cluster.caFile()).map(Path::of).filter(needed).ifPresent(builder::caFile);
         return builder.build();
@@ -117,8 +116,8 @@ public final class KvonceAutoConfiguration {
         }
 
         @Bean
-        Inbox kvonceInbox(InboxTables tables, Settings settings, ObjectProvider<Inbox.ListenerCheck> checks) {
-            return new Inbox(tables, settings.enabled(), checks.getIfAvailable(() -> () -> { }));
+        Inbox kvonceInbox(InboxTables tables, KvonceProperties properties, ObjectProvider<Inbox.ListenerCheck> checks) {
+            return new Inbox(tables, properties.enabled(), checks.getIfAvailable(() -> () -> { }));
         }
     }
 
@@ -132,8 +131,8 @@ public final class KvonceAutoConfiguration {
         }
 
         @Bean
-        static KafkaSends kvonceKafkaSends(ObjectProvider<Settings> settings) {
-            return new KafkaSends(settings);
+        static KafkaSends kvonceKafkaSends(ObjectProvider<KvonceProperties> properties) {
+            return new KafkaSends(properties);
         }
 
         @Bean

@@ -12,14 +12,16 @@ import org.springframework.util.Assert;
 /**
  * The starter's settings.
  *
+ * @param enabled Whether messages are deduplicated. Turn it off only in tests.
  * @param retry What happens after a failure.
  * @param sql Settings for SQL mode.
  * @param cluster Settings for cluster mode.
+ * @param rabbitmq Settings for RabbitMQ listeners.
  * @param replay Consumers whose dead letters are replayed after startup.
  */
 @ConfigurationProperties("kvonce")
-public record KvonceProperties(@DefaultValue Retry retry, @DefaultValue Sql sql, @DefaultValue Cluster cluster,
-        @DefaultValue List<String> replay) {
+public record KvonceProperties(@DefaultValue("true") boolean enabled, @DefaultValue Retry retry, @DefaultValue Sql sql,
+        @DefaultValue Cluster cluster, @DefaultValue Rabbit rabbitmq, @DefaultValue List<String> replay) {
     /**
      * What happens after a failure.
      *
@@ -47,17 +49,25 @@ public record KvonceProperties(@DefaultValue Retry retry, @DefaultValue Sql sql,
      * @param retention How long keys are kept, in days if it has no unit. A later duplicate is applied again.
      * @param claimTimeout How long an attempt waits for another transaction with the same key or entity.
      * @param cleanupInterval Time between deletions of expired keys, or 0 for none.
+     * @param schema PostgreSQL schema or MySQL database of the tables. By default, each connection chooses.
+     * @param onMismatch What happens if a service asks for a higher isolation level or another tenant
+     *     than the listener's transaction has.
      */
     public record Sql(@DefaultValue("false") boolean createSchema, @DefaultValue("kvonce_inbox") String tablePrefix,
             @DefaultValue("14d") @DurationUnit(ChronoUnit.DAYS) Duration retention,
-            @DefaultValue("2s") Duration claimTimeout, @DefaultValue("1m") Duration cleanupInterval) {
+            @DefaultValue("2s") Duration claimTimeout, @DefaultValue("1m") Duration cleanupInterval,
+            @Nullable String schema, @DefaultValue("stop") Reaction onMismatch) {
         /** Checks the limits. */
         public Sql {
             atLeast("sql.retention", retention, Duration.ofSeconds(1));
             atLeast("sql.claim-timeout", claimTimeout, Duration.ofSeconds(1));
             atLeast("sql.cleanup-interval", cleanupInterval, Duration.ofSeconds(cleanupInterval.isZero() ? 0 : 1));
+            schema = "".equals(schema) ? null : schema;
         }
     }
+
+    /** The values of {@code kvonce.sql.on-mismatch}. */
+    public enum Reaction { STOP, WARN }
 
     /**
      * Settings for cluster mode.
@@ -83,6 +93,15 @@ public record KvonceProperties(@DefaultValue Retry retry, @DefaultValue Sql sql,
         public String toString() {
             return "Cluster" + endpoints;
         }
+    }
+
+    /**
+     * Settings for RabbitMQ listeners.
+     *
+     * @param maxRedeliveries Number of redeliveries by a quorum queue after which a message is
+     *     dead-lettered, or -1 for no limit.
+     */
+    public record Rabbit(@DefaultValue("15") int maxRedeliveries) {
     }
 
     private static void atLeast(String name, @Nullable Duration value, Duration minimum) {

@@ -186,7 +186,7 @@ final class ListenerTransaction {
     }
 
     private void report(String problem, String remedy) {
-        if (plan.onMismatch() == Settings.Reaction.WARN) {
+        if (plan.onMismatch() == KvonceProperties.Reaction.WARN) {
             plan.method().warnOnce(problem, remedy);
             return;
         }

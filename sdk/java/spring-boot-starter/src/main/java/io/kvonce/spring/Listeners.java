@@ -35,21 +35,18 @@ final class Listeners implements SmartLifecycle, DisposableBean {
 
     private final Map<String, OnceListener> byConsumer = new ConcurrentSkipListMap<>();
     private final KvonceProperties properties;
-    private final Settings settings;
     private final InboxTables tables;
     private final ConfigurableApplicationContext context;
     private volatile @Nullable ScheduledExecutorService timers;
 
-    Listeners(KvonceProperties properties, Settings settings, InboxTables tables,
-            ConfigurableApplicationContext context) {
+    Listeners(KvonceProperties properties, InboxTables tables, ConfigurableApplicationContext context) {
         this.properties = properties;
-        this.settings = settings;
         this.tables = tables;
         this.context = context;
     }
 
     boolean enabled() {
-        return settings.enabled();
+        return properties.enabled();
     }
 
     boolean usesSql() {
@@ -82,7 +79,7 @@ final class Listeners implements SmartLifecycle, DisposableBean {
         }
         method.require(ClassUtils.isPresent("org.springframework.jdbc.core.JdbcTemplate", context.getClassLoader()),
                 "SQL mode needs JDBC", "add spring-boot-starter-jdbc, or set store = CLUSTER");
-        return new SqlStore(method, consumer, tables, settings.sql().onMismatch(), context.getBeanFactory());
+        return new SqlStore(method, consumer, tables, properties.sql().onMismatch(), context.getBeanFactory());
     }
 
     /** Returns the listener of a method, if it has one. */

@@ -20,23 +20,22 @@ import org.springframework.util.ClassUtils;
 /** Provides the {@link Outbox} bean and its relay. */
 @AutoConfiguration
 @Conditional(OutboxAutoConfiguration.Requested.class)
-@EnableConfigurationProperties({OutboxProperties.class, KvonceProperties.class, Settings.class})
+@EnableConfigurationProperties({OutboxProperties.class, KvonceProperties.class})
 public final class OutboxAutoConfiguration {
     OutboxAutoConfiguration() {
     }
 
     @Bean
-    OutboxRelays kvonceOutboxRelays(OutboxProperties properties, KvonceProperties common, Settings settings,
-            ApplicationContext context) {
+    OutboxRelays kvonceOutboxRelays(OutboxProperties properties, KvonceProperties common, ApplicationContext context) {
         Assert.state(ClassUtils.isPresent("org.springframework.jdbc.core.JdbcTemplate", context.getClassLoader()),
                 "kvonce.outbox needs a database; add spring-boot-starter-jdbc or spring-boot-starter-data-jpa");
-        return new OutboxRelays(properties, settings, common.sql().createSchema(), context);
+        return new OutboxRelays(properties, common, context);
     }
 
     @Bean
-    Outbox kvonceOutbox(OutboxProperties properties, Settings settings, OutboxRelays relays,
+    Outbox kvonceOutbox(OutboxProperties properties, KvonceProperties common, OutboxRelays relays,
             ApplicationContext context) {
-        return new Outbox(properties, settings.enabled(), relays, context);
+        return new Outbox(properties, common.enabled(), relays, context);
     }
 
     /** With lazy initialization, only a dependency makes the migrations run before the relay starts. */

@@ -39,8 +39,7 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
     private static final long STOP_SECONDS = 20;
 
     private final OutboxProperties properties;
-    private final Settings settings;
-    private final boolean createSchema;
+    private final KvonceProperties common;
     private final ApplicationContext context;
     private final RelayOptions options;
     private final Supplier<Database> database;
@@ -53,10 +52,9 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
     private volatile boolean measured;
     private volatile List<SqlOutbox.Status> statuses = List.of();
 
-    OutboxRelays(OutboxProperties properties, Settings settings, boolean createSchema, ApplicationContext context) {
+    OutboxRelays(OutboxProperties properties, KvonceProperties common, ApplicationContext context) {
         this.properties = properties;
-        this.settings = settings;
-        this.createSchema = createSchema;
+        this.common = common;
         this.context = context;
         options = properties.relayOptions();
         database = SingletonSupplier.of(() -> findDatabase(context, properties.transactionManager()));
@@ -80,7 +78,7 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
 
     SqlOutbox outbox(Dialect dialect) {
         return SqlOutbox.of(dialect, properties.name()).withTablePrefix(properties.tablePrefix())
-                .withSchema(settings.sql().schema()).withMaxEventBytes(properties.maxEventBytes())
+                .withSchema(common.sql().schema()).withMaxEventBytes(properties.maxEventBytes())
                 .withDestination(properties.destination());
     }
 
@@ -96,7 +94,7 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
             throw CallerTransaction.misuse("Outbox.add was called in a transaction on a database that no relay "
                     + "reads; use the outbox's transaction manager, or set kvonce.outbox.transaction-manager");
         }
-        if (label == null && settings.enabled() && !properties.relay()) {
+        if (label == null && common.enabled() && !properties.relay()) {
             throw CallerTransaction.misuse("Outbox.add was called for a target that the routing data source does not "
                     + "list, so no relay would find the event; add it to setTargetDataSources, or run the relay here");
         }
@@ -112,7 +110,7 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
 
     @Override
     public void start() {
-        if (!settings.enabled()) {
+        if (!common.enabled()) {
             return;
         }
         context.getBean("kvonceOutboxMigrations");
@@ -169,7 +167,7 @@ final class OutboxRelays implements SmartLifecycle, DisposableBean {
 
     private CompletableFuture<@Nullable KvonceException> watch(DataSource source, String label) {
         OutboxTarget target = targets.computeIfAbsent(source,
-                key -> new OutboxTarget(key, label, this::outbox, createSchema, settings.sql().schema()));
+                key -> new OutboxTarget(key, label, this::outbox, common.sql().createSchema(), common.sql().schema()));
         if (!isRunning() || threads.containsKey(source)) {
             return CompletableFuture.completedFuture(null);
         }

@@ -60,7 +60,7 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
     /** Failure counts by key, of messages whose channel closed. Otherwise they might never reach the limit. */
     private final Map<String, Integer> abandoned = new ConcurrentHashMap<>();
 
-    RabbitBinding(OnceListener listener, SimpleMessageListenerContainer container, Settings.Rabbit settings,
+    RabbitBinding(OnceListener listener, SimpleMessageListenerContainer container, KvonceProperties.Rabbit settings,
             ObservationRegistry observations) {
         this.listener = listener;
         this.container = container;

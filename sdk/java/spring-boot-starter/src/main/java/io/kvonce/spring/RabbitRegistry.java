@@ -60,8 +60,8 @@ final class RabbitRegistry extends RabbitListenerEndpointRegistry {
             if (result instanceof SimpleMessageListenerContainer container) {
                 check(first.method, endpoint, container);
                 startupChecks.add(() -> warnOfDeadLetterExchange(first.method, List.of(container.getQueueNames())));
-                Binding binding = new RabbitBinding(first, container, beans.getBean(Settings.class).rabbitmq(),
-                        observations(container));
+                KvonceProperties.Rabbit settings = beans.getBean(KvonceProperties.class).rabbitmq();
+                Binding binding = new RabbitBinding(first, container, settings, observations(container));
                 found.forEach(listener -> listener.bindings.add(binding));
             } else if (method.getName().equals("createListenerContainer")) {
                 first.method.requireOrInbox(false, "waiting would block threads that its container shares with others",

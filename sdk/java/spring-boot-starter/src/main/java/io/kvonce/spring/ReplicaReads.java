@@ -38,7 +38,7 @@ final class ReplicaReads {
 
     /** Returns whether the service may run. */
     boolean admit(String service) {
-        if (plan.onMismatch() == Settings.Reaction.WARN || !canRejectWrites()) {
+        if (plan.onMismatch() == KvonceProperties.Reaction.WARN || !canRejectWrites()) {
             return false;
         }
         pending.add(service);

@@ -24,7 +24,7 @@ final class SqlStore implements KeyStore {
     private final InboxTables inboxes;
     private final Supplier<TransactionPlan> plan;
 
-    SqlStore(OnceMethod method, String consumer, InboxTables inboxes, Settings.Reaction onMismatch,
+    SqlStore(OnceMethod method, String consumer, InboxTables inboxes, KvonceProperties.Reaction onMismatch,
             ConfigurableListableBeanFactory beans) {
         this.method = method;
         this.consumer = consumer;

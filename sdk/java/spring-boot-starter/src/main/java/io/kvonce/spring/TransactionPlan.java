@@ -29,14 +29,14 @@ import org.springframework.util.ReflectionUtils;
  * @param hibernateTenant returns the tenant that a new Hibernate session would have, if any
  */
 record TransactionPlan(OnceMethod method, TransactionDefinition definition, PlatformTransactionManager manager,
-        Database database, Supplier<@Nullable Object> hibernateTenant, Settings.Reaction onMismatch) {
+        Database database, Supplier<@Nullable Object> hibernateTenant, KvonceProperties.Reaction onMismatch) {
     static final String TENANT_REMEDY =
             "select the tenant before the method runs, in a RecordInterceptor or the container's advice chain";
     /** The definition for a method without {@code @Transactional}. */
     static final TransactionAttribute SUPPLIED = new DefaultTransactionAttribute();
     private static final String TENANT_RESOLVER = "org.hibernate.context.spi.CurrentTenantIdentifierResolver";
 
-    static TransactionPlan of(OnceMethod method, TransactionAttribute definition, Settings.Reaction onMismatch,
+    static TransactionPlan of(OnceMethod method, TransactionAttribute definition, KvonceProperties.Reaction onMismatch,
             ConfigurableListableBeanFactory beans) {
         PlatformTransactionManager manager = manager(method, definition, beans);
         Database database = Database.of(manager);

@@ -80,7 +80,7 @@ class ClientBeanTest {
         MapConfigurationPropertySource source = new MapConfigurationPropertySource(settings);
         source.put("kvonce.cluster.endpoints", "http://127.0.0.1:" + node.getAddress().getPort());
         KvonceProperties properties = new Binder(source).bindOrCreate("kvonce", KvonceProperties.class);
-        return new KvonceAutoConfiguration().kvonceClient(properties, new Settings(true, null, null));
+        return new KvonceAutoConfiguration().kvonceClient(properties);
     }
 
     private static void deliver(Client client, String consumer) {

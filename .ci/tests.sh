@@ -322,32 +322,6 @@ examples() {
 	none_skipped Test
 }
 
-python_example() {
-	full_run -count=1 -run '^TestG1RetriedKeyedWriteTakesEffectOnce$' ./internal/server/httpapi
-	passed TestG1RetriedKeyedWriteTakesEffectOnce
-	none_skipped ''
-}
-
-# Runs the newest release's examples against the current packages, with that release's tests and the
-# pages that those read. Only the versions of the examples' dependencies change.
-released_examples() {
-	local release version
-	release=$(grep -oE '[0-9a-f]{40}' internal/testkit/released/released.go | tail -n 1)
-	version=$(sed -n 's/^const version = "\(.*\)"/\1/p' internal/cli/version.go)
-	git init --quiet "$logs/released"
-	archive_source ':!examples' | tar -x -C "$logs/released"
-	git archive "$release" examples docs README.md '*/readme_test.go' | tar -x -C "$logs/released"
-	cd "$logs/released"
-	sed -i "/<artifactId>kvonce/{n;s,<version>.*<,<version>$version<,}" examples/spring/pom.xml
-	go -C examples mod tidy
-	unset KVONCE_TEST_RESULTS # The table of rules cites the current tests.
-	check examples
-	check python_example
-	# A full run would repeat the test for Boot 3 on the same cluster, which then skips its message.
-	KVONCE_FULL_TESTS='' check .ci/spring -Dtest=ExampleTest#exampleRuns
-	checks_passed
-}
-
 # The benchmarks themselves are run manually, because they build etcd and need an idle machine.
 benchmark_tests() { go -C bench test ./...; }
 

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/bench/internal/workload"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // batchRow is one load of the batch command, which compares the working tree with a release.
@@ -96,7 +95,7 @@ func (o batchOptions) run(ctx context.Context, dir string, port int) (err error)
 			return err
 		}
 	}
-	built, err := buildTrees(ctx, dir, released.Versions[len(released.Versions)-1])
+	built, err := buildTrees(ctx, dir)
 	if err != nil {
 		return err
 	}

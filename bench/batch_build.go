@@ -34,12 +34,12 @@ func (t tree) withCluster(ctx context.Context, dir string, firstPort int, f func
 	})
 }
 
-// buildTrees builds the working tree and a release.
-func buildTrees(ctx context.Context, dir, baseline string) (trees [2]tree, err error) {
+// buildTrees builds the working tree and the last release.
+func buildTrees(ctx context.Context, dir string) (trees [2]tree, err error) {
 	trees[0] = tree{name: "current", level: fsm.FeatureLevel}
-	trees[1] = tree{name: released.Numbers[baseline], level: released.Levels[baseline]}
+	trees[1] = tree{name: released.Numbers[released.Latest], level: released.Levels[released.Latest]}
 	source := filepath.Join(dir, "source")
-	if err := extractBaseline(ctx, baseline, source); err != nil {
+	if err := extractBaseline(ctx, source); err != nil {
 		return trees, err
 	}
 	if err := trees[0].build(ctx, dir, ".."); err != nil {
@@ -51,11 +51,11 @@ func buildTrees(ctx context.Context, dir, baseline string) (trees [2]tree, err e
 
 // extractBaseline replaces the release's benchmarks with today's driver. Without a go.mod of its
 // own, the driver is part of the release's module, and gets that module's dependencies.
-func extractBaseline(ctx context.Context, baseline, source string) error {
+func extractBaseline(ctx context.Context, source string) error {
 	if err := os.Mkdir(source, 0o700); err != nil {
 		return err
 	}
-	if err := released.Source(ctx, baseline, source); err != nil {
+	if err := released.Source(ctx, released.Latest, source); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(filepath.Join(source, "bench")); err != nil {

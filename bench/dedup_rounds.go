@@ -44,8 +44,7 @@ func parseDedup(args []string) (o dedupOptions, err error) {
 	fs.DurationVar(&o.duration, "duration", time.Minute, "duration with 256 messages in flight; with one, at most 10s")
 	fs.DurationVar(&o.batches, "batches", 20*time.Second, "duration of each load with batches; 0 skips them")
 	fs.Int64Var(&o.stored, "stored", 10_000_000, "records that kvonce stores before its last measurement; 0 skips it")
-	names := fs.String("peers", "etcd,postgres,valkey,valkey-pipelined",
-		"the systems to compare kvonce with; also kvonce-0.3.0")
+	names := fs.String("peers", "etcd,postgres,valkey,valkey-pipelined", "the systems to compare kvonce with")
 	o.defineDir(fs)
 	_ = fs.Parse(args) // exits on an error
 	o.rows = strings.Split(*rows, ",")
@@ -215,7 +214,7 @@ func (d dedupRun) compareMessages(ctx context.Context) error {
 
 // tune chooses the system's batch sizes, on servers that no round uses.
 func (d dedupRun) tune(ctx context.Context, r *dedupResult) error {
-	if d.batches == 0 || r.system.singleOnly {
+	if d.batches == 0 {
 		return nil
 	}
 	logf("choosing batch sizes: %s", r.name)

@@ -11,7 +11,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/kvonce/kvonce/bench/internal/workload"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // deduplicator is a system that can do the job on three replicas.
@@ -19,8 +18,6 @@ type deduplicator struct {
 	name string
 	// installed says that the user provides the server, whereas the benchmark builds the others.
 	installed bool
-	// singleOnly leaves the system out of the batch rows. All others are a [workload.Batcher].
-	singleOnly bool
 	// writes includes the system in the row of plain writes. Its servers have a [cluster].
 	writes bool
 	upkeep upkeep
@@ -45,7 +42,6 @@ type deployment struct {
 // deduplicators lists the compared systems. Ratios divide the first by each of the others.
 var deduplicators = []deduplicator{
 	{name: "kvonce", writes: true, upkeep: seals, prepare: builder(systems[0]), start: starter(systems[0], newKvonceInbox)},
-	{name: "kvonce-0.3.0", singleOnly: true, prepare: buildRelease, start: starter(systems[0], newKvonceInbox)},
 	// The flag lifts etcd's limit of 128 operations, so that it can use any batch size.
 	{name: "etcd", writes: true, prepare: builder(systems[1]),
 		start: starter(systems[1].withFlags("--max-txn-ops=2048"), newEtcdMarkers)},
@@ -59,12 +55,6 @@ func builder(s system) func(context.Context, string) (string, error) {
 		path := filepath.Join(dir, s.name)
 		return path, build(ctx, path, s)
 	}
-}
-
-// buildRelease builds the nodes of an earlier release. They are measured with today's client.
-func buildRelease(ctx context.Context, dir string) (string, error) {
-	p, err := released.Build(ctx, released.V030, dir)
-	return p.Node, err
 }
 
 func starter(sys system, newProcessor func(store) processor) startFunc {

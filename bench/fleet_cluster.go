@@ -69,7 +69,7 @@ func (c *fleetCluster) enableAuth(ctx context.Context, o origin) error {
 		return err
 	}
 	defer anonymous.close()
-	levels := map[origin]uint32{fromTree: fsm.FeatureLevel, fromRelease: released.Levels[fleetBaseline]}
+	levels := map[origin]uint32{fromTree: fsm.FeatureLevel, fromRelease: released.Levels[released.Latest]}
 	if level, ok := levels[o]; ok {
 		if err := (&cluster{endpoints: c.endpoints, clients: []store{anonymous}}).awaitLevel(ctx, level); err != nil {
 			return err

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/kvonce/kvonce/bench/internal/harness"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // origin is the source of a node or of a client library.
@@ -29,17 +28,13 @@ type fleetSystem struct {
 
 const allFleetSystems = "current,release,old-clients,haproxy,etcd"
 
-var (
-	fleetSystems = map[string]fleetSystem{
-		"current":     {nodes: fromTree, clients: fromTree},
-		"release":     {nodes: fromRelease, clients: fromRelease},
-		"old-clients": {nodes: fromTree, clients: fromRelease},
-		"haproxy":     {nodes: fromTree, clients: fromTree, proxied: true},
-		"etcd":        {nodes: fromEtcd, clients: fromEtcd},
-	}
-	// fleetBaseline is the release that the working tree is compared with.
-	fleetBaseline = released.V080
-)
+var fleetSystems = map[string]fleetSystem{
+	"current":     {nodes: fromTree, clients: fromTree},
+	"release":     {nodes: fromRelease, clients: fromRelease},
+	"old-clients": {nodes: fromTree, clients: fromRelease},
+	"haproxy":     {nodes: fromTree, clients: fromTree, proxied: true},
+	"etcd":        {nodes: fromEtcd, clients: fromEtcd},
+}
 
 func checkFleetSystem(name string) error {
 	s, ok := fleetSystems[name]
@@ -92,7 +87,7 @@ func (r fleetRun) buildFrom(ctx context.Context, o origin) error {
 	case fromRelease:
 		s.module = filepath.Join(r.workspace, "source")
 		bench = filepath.Join(s.module, "bench")
-		if err := extractBaseline(ctx, fleetBaseline, s.module); err != nil {
+		if err := extractBaseline(ctx, s.module); err != nil {
 			return err
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/bench/internal/workload"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // killAfter is how long the client of a failover has been running when the leader is killed.
@@ -42,9 +41,9 @@ func parseForward(args []string) (o forwardOptions, err error) {
 }
 
 // run compares a client that reaches only a follower with one that reaches the leader, and
-// the latter with the last release without forwarding.
+// the latter with the last release.
 func (o forwardOptions) run(ctx context.Context, dir string, port int) error {
-	trees, err := buildTrees(ctx, dir, released.V050)
+	trees, err := buildTrees(ctx, dir)
 	if err != nil {
 		return err
 	}

@@ -2,10 +2,10 @@
 // on this machine, with new data directories in each round. From the repository root:
 //
 //	go run -C bench . dedup   # deduplicating messages: etcd, PostgreSQL and Valkey
-//	go run -C bench . batch   # messages, writes and failover: the newest release
-//	go run -C bench . forward # forwarded and direct writes: the last release without forwarding
-//	go run -C bench . uneven  # failover with slow followers: the last release without pacing
-//	go run -C bench . fleet   # faults and overload with many clients: etcd and a release
+//	go run -C bench . batch   # messages, writes and failover: the last release
+//	go run -C bench . forward # forwarded and direct writes: the last release
+//	go run -C bench . uneven  # failover with slow followers: the last release
+//	go run -C bench . fleet   # faults and overload with many clients: etcd and the last release
 //	go run -C bench . import  # importing and exporting keys: batches
 //	go run -C bench .         # keys, watches, locks and failover: etcd
 package main
@@ -110,7 +110,7 @@ func parseOptions() (o options) {
 	o.defineDir(flag.CommandLine)
 	flag.Usage = func() {
 		logf("Usage:\n  bench dedup [flags]   deduplicate messages; see bench dedup -help\n" +
-			"  bench batch [flags]   compare loads with the newest release; see bench batch -help\n" +
+			"  bench batch [flags]   compare loads with the last release; see bench batch -help\n" +
 			"  bench forward [flags] compare forwarded and direct writes; see bench forward -help\n" +
 			"  bench uneven [flags]  measure failover with slow followers; see bench uneven -help\n" +
 			"  bench fleet [flags]   measure faults and overload with many clients; see bench fleet -help\n" +

@@ -12,14 +12,12 @@ import (
 
 	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/bench/internal/workload"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // A slow follower runs for a third of each throttlePeriod, like a container with a CPU limit.
 const throttlePeriod = 100 * time.Millisecond
 
-// unevenRun is one run of the uneven command, which compares the working tree with the last release
-// that did not pace bulk writes.
+// unevenRun is one run of the uneven command, which compares the working tree with the last release.
 type unevenRun struct {
 	rounds, batches int
 	duration        time.Duration
@@ -50,7 +48,7 @@ func parseUneven(args []string) (u unevenRun, err error) {
 }
 
 func (u unevenRun) run(ctx context.Context, dir string, port int) error {
-	trees, err := buildTrees(ctx, dir, released.V060)
+	trees, err := buildTrees(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -61,7 +59,7 @@ func (u unevenRun) run(ctx context.Context, dir string, port int) error {
 		for _, i := range []int{round % 2, 1 - round%2} {
 			logf("round %d of %d: %s", round+1, u.rounds, trees[i].name)
 			t := trial{tree: trees[i], Job: job}
-			if err := errors.Join(u.onEqualNodes(ctx, t, &f[i]), u.onSlowFollowers(ctx, t, trees[1], &f[i])); err != nil {
+			if err := errors.Join(u.onEqualNodes(ctx, t, &f[i]), u.onSlowFollowers(ctx, t, &f[i])); err != nil {
 				return fmt.Errorf("%s: %w", t.name, err)
 			}
 		}
@@ -92,14 +90,14 @@ func (u unevenRun) onEqualNodes(ctx context.Context, t trial, f *unevenFigures) 
 	return err
 }
 
-// onSlowFollowers measures a failover. It then lets the release's client hold a lease.
-func (u unevenRun) onSlowFollowers(ctx context.Context, t trial, release tree, f *unevenFigures) error {
+// onSlowFollowers measures a failover. It then lets the client hold a lease.
+func (u unevenRun) onSlowFollowers(ctx context.Context, t trial, f *unevenFigures) error {
 	t.Call, t.Duration = workload.BatchFailover, u.duration+time.Second
 	failover, err := u.driveThrottled(ctx, t)
 	if err != nil {
 		return err
 	}
-	t.Call, t.Duration, t.driver = workload.BatchLease, u.duration, release.driver
+	t.Call, t.Duration = workload.BatchLease, u.duration
 	lease, err := u.driveThrottled(ctx, t)
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/bench/internal/harness"
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
@@ -70,8 +71,8 @@ func (o *options) addInboxFlags(fs *flag.FlagSet) {
 	fs.DurationVar(&o.outage, "outage", 30*time.Second, "how long catchup stops a follower")
 	fs.IntVar(&o.rate, "rate", 2000, "messages/s during catchup")
 	fs.BoolVar(&o.postgres, "postgres", true, "compare throughput with PostgreSQL; --postgres=false skips it")
-	fs.StringVar(&o.release, "release", released.V020[:7], "`commit` whose empty cluster throughput is compared with")
-	fs.StringVar(&o.base, "base", released.V020[:7], "`commit` that writes and build are compared with")
+	fs.StringVar(&o.release, "release", released.Latest[:8], "`commit` whose empty cluster throughput is compared with")
+	fs.StringVar(&o.base, "base", released.Latest[:8], "`commit` that writes and build are compared with")
 }
 
 func (o *options) addBackupFlags(fs *flag.FlagSet) {
@@ -84,7 +85,7 @@ func (o *options) addBackupFlags(fs *flag.FlagSet) {
 func (o *options) addReleaseFlags(fs *flag.FlagSet) {
 	fs.IntVar(&o.rounds, "rounds", 3, "repetitions of each measurement")
 	fs.DurationVar(&o.duration, "duration", 10*time.Second, "duration of the load on each version in each round")
-	fs.StringVar(&o.release, "release", released.Versions[len(released.Versions)-1][:8], "`commit` of the release")
+	fs.StringVar(&o.release, "release", released.Latest[:8], "`commit` of the release")
 }
 
 // releaseLevel returns the feature level of --release, or 0 if that commit is not a release.
@@ -124,8 +125,9 @@ func (o options) validate() error {
 		return errors.New("--rounds, --rate, --duration and --timeout must be positive")
 	case o.selected("catchup") && o.outage <= 0:
 		return errors.New("--outage must be positive")
-	case o.selected("loaded", "redelivery") && o.releaseLevel() < 3:
-		return fmt.Errorf("--release is %q, must be the commit of a release that has the archive", o.release)
+	case o.selected("loaded", "redelivery") && o.releaseLevel() < fsm.MinServingLevel:
+		return fmt.Errorf("--release is %q, must be the commit of a release with feature level %d or higher",
+			o.release, fsm.MinServingLevel)
 	case o.selected("replay") && o.logRecords < 1:
 		return errors.New("--log-records must be positive")
 	}
@@ -148,7 +150,6 @@ func (o options) diskEstimate() int64 {
 	const (
 		logsAndBuilds  = 4 << 30
 		kvonceRecord   = 125
-		releaseRecord  = 250
 		postgresRecord = 400
 	)
 	total := int64(logsAndBuilds)
@@ -159,7 +160,7 @@ func (o options) diskEstimate() int64 {
 		total += 2 * (o.records + o.logRecords) * kvonceRecord
 	}
 	if o.selected("loaded", "redelivery") { // a cluster of each version
-		total += int64(o.nodes) * o.records * (kvonceRecord + releaseRecord)
+		total += 2 * int64(o.nodes) * o.records * kvonceRecord
 	}
 	if o.needsPostgres() {
 		total += o.records*postgresRecord + postgresMaxWAL

@@ -48,13 +48,11 @@ func (b *benchmark) compareLoaded(ctx context.Context, current, release version)
 			return fmt.Errorf("%s: %w", v.name, err)
 		}
 		defer func() { err = errors.Join(err, c.close()) }()
-		if v.level >= fsm.GenerationsLevel {
-			sealed, err := c.awaitSealed(ctx)
-			if err != nil {
-				return err
-			}
-			b.report.add("Sealed generations per node, "+v.name, sealed)
+		var sealed series
+		if sealed, err = c.awaitSealed(ctx); err != nil {
+			return err
 		}
+		b.report.add("Sealed generations per node, "+v.name, sealed)
 		contenders = append(contenders, b.loadedContender(v.name, c))
 	}
 	ours, theirs, title := contenders[0], contenders[1], fmt.Sprintf("%d records", b.records)

@@ -122,15 +122,6 @@ func Source(ctx context.Context, version, dir string) (err error) {
 	return os.CopyFS(dir, z)
 }
 
-// SQLTests returns the directory of the SQL tests' module in the source code of any version.
-func SQLTests(source string) string {
-	dir := filepath.Join(source, "tests/sql")
-	if _, err := os.Stat(dir); err != nil {
-		return filepath.Join(source, "client/sqlinbox/integration") // in 0.8.0 and earlier
-	}
-	return dir
-}
-
 // run runs a command and returns its standard output. If the command fails, the returned error
 // includes what the command wrote to standard error.
 func run(ctx context.Context, name string, args ...string) (string, error) {

@@ -1,4 +1,3 @@
-// Package consumers tests message consumers across versions. It runs the client libraries of
-// earlier releases against current nodes, and the current library and kvclient against nodes of
-// earlier releases.
+// Package consumers tests message consumers across versions. It runs the last release's client
+// library against current nodes, and the current library and kvclient against that release's nodes.
 package consumers

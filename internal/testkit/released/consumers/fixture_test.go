@@ -16,7 +16,6 @@ import (
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/released"
-	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 const (
@@ -25,13 +24,6 @@ const (
 )
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
-
-func forEachRelease(t *testing.T, test func(t *testing.T, version string)) {
-	slow.Test(t)
-	for _, version := range slow.OldestAndNewest(released.Versions) {
-		t.Run(released.Numbers[version], func(t *testing.T) { test(t, version) })
-	}
-}
 
 func requireRelease(t *testing.T, err error) {
 	if errors.Is(err, released.ErrNoHistory) {

@@ -15,18 +15,21 @@ import (
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/released"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// worker runs the program in testdata/worker, built with the client library of an earlier release.
+// worker runs the program in testdata/worker, built with the client library of the last release.
 type worker struct {
 	*fixture
 	path, mode string
-	level      uint32 // the library's feature level
 }
 
-func buildWorker(t *testing.T, version string) string {
+// crashExitCode is the exit code of a worker whose behaviour is "crash".
+const crashExitCode = 42
+
+func buildWorker(t *testing.T) string {
 	source := clustertest.TempDir(t)
-	requireRelease(t, released.Source(t.Context(), version, source))
+	requireRelease(t, released.Source(t.Context(), released.Latest, source))
 	require.NoError(t, os.CopyFS(filepath.Join(source, "cmd", "worker"), os.DirFS("testdata/worker")))
 	out, err := exec.CommandContext(t.Context(), "go", "build", "-C", source, "-trimpath", "./cmd/worker").CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -39,22 +42,22 @@ func (w worker) handle(key, behaviour string) string {
 	return string(out)
 }
 
-func TestClientsFromEarlierReleasesWorkWithCurrentNodes(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, version string) {
-		path := buildWorker(t, version)
-		cluster := clustertest.Start(t, localcluster.Config{Nodes: 1})
-		run := func(name, mode string, test func(*testing.T, worker)) {
-			t.Run(name+"/"+mode, func(t *testing.T) { test(t, worker{newFixture(t, cluster), path, mode, released.Levels[version]}) })
-		}
-		for _, mode := range []string{"transaction", "lease", "external"} {
-			run("pause", mode, testPause)
-			run("pause all", mode, testPauseAll)
-			run("failure count", mode, testFailureCount)
-			run("readmitted key", mode, testReadmittedKey)
-			run("stop", mode, testStop)
-		}
-		run("possibly sent", "external", testPossiblySent)
-	})
+func TestClientOfLastReleaseWorksWithCurrentNodes(t *testing.T) {
+	slow.Test(t)
+	path := buildWorker(t)
+	cluster := clustertest.Start(t, localcluster.Config{Nodes: 1})
+	run := func(name, mode string, test func(*testing.T, worker)) {
+		t.Run(name+"/"+mode, func(t *testing.T) { test(t, worker{newFixture(t, cluster), path, mode}) })
+	}
+	for _, mode := range []string{"transaction", "lease", "external"} {
+		run("pause", mode, testPause)
+		run("pause all", mode, testPauseAll)
+		run("failure count", mode, testFailureCount)
+		run("readmitted key", mode, testReadmittedKey)
+		run("stop", mode, testStop)
+	}
+	run("possibly sent", "external", testPossiblySent)
+	run("lost attempt", "external", testLostAttempt)
 }
 
 // requirePaused checks that the message with the given key is retried because the consumer is
@@ -107,13 +110,9 @@ func testFailureCount(t *testing.T, w worker) {
 		func(context.Context, *client.Work) ([]byte, error) { return nil, failure })
 	require.ErrorIs(t, err, failure)
 	require.Regexp(t, "retry HANDLER_FAILED$", w.handle("key", "fail"))
-	lastError, failures := failure.Error(), 1
-	if w.level >= 3 { // older libraries do not report their failures
-		lastError, failures = "failed", 2
-	}
-	require.Equal(t, lastError, w.record("key").LastError)
+	require.Equal(t, "failed", w.record("key").LastError)
 	require.Regexp(t, "ack$", w.handle("key", "succeed"))
-	require.EqualValues(t, failures, w.record("key").Failures)
+	require.EqualValues(t, 2, w.record("key").Failures)
 	require.Equal(t, "ack", w.handle("key", "succeed"))
 	w.requireAppliedOnce("key")
 }
@@ -132,7 +131,7 @@ func testReadmittedKey(t *testing.T, w worker) {
 	require.Empty(t, w.deadLetters())
 }
 
-// A worker of the current version timed out and may have sent its request. A worker from an earlier
+// A worker of the current version timed out and may have sent its request. A worker of the last
 // release must therefore reuse the same idempotency key, and must not reject the message.
 func testPossiblySent(t *testing.T, w worker) {
 	for key, c := range map[string]struct{ behaviour, want string }{
@@ -147,8 +146,23 @@ func testPossiblySent(t *testing.T, w worker) {
 			})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.True(t, w.record(key).MaybeSent)
-		require.Equal(t, "sent "+sent+"\n"+c.want, w.handle(key, c.behaviour))
+		require.Equal(t, "sent "+sent+" maybe-sent=true\n"+c.want, w.handle(key, c.behaviour))
 	}
 	w.requireAppliedOnce("completed")
 	require.Empty(t, w.deadLetters())
+}
+
+// The last release's client reports MaybeSent only if the node tells it the feature level.
+func testLostAttempt(t *testing.T, w worker) {
+	require.Regexp(t, "maybe-sent=false\nack$", w.handle("first attempt", "succeed"))
+
+	crashed := exec.CommandContext(w.ctx, w.path, w.endpoints, "short-external", w.name, "lost", "crash")
+	w.requireExit(crashExitCode, crashed)
+	var output string
+	w.await("the lease to expire", func() bool {
+		output = w.handle("lost", "succeed")
+		return output != "retry IN_PROGRESS"
+	})
+	require.Regexp(t, "maybe-sent=true\nack$", output)
+	w.requireAppliedOnce("lost")
 }

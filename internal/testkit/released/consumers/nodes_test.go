@@ -19,53 +19,51 @@ import (
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/released"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 // The same checks pass before, during and after a rolling upgrade, and work in progress survives
 // the upgrade.
-func TestCurrentClientWorksWithNodesFromEarlierReleases(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, version string) {
-		old, err := released.Build(t.Context(), version, clustertest.TempDir(t))
-		requireRelease(t, err)
-		current, link := clustertest.Build(t), filepath.Join(t.TempDir(), "kvnode")
-		clustertest.BuildClient(t)
-		require.NoError(t, os.Symlink(old.Node, link))
-		cluster := clustertest.Start(t, localcluster.Config{Binary: link})
-		f, nodes := newFixture(t, cluster), cluster.Nodes()
-		restart := func(node *localcluster.Node, binary string) {
-			require.NoError(t, errors.Join(os.Remove(link), os.Symlink(binary, link), node.Restart(f.ctx)))
-			clustertest.WaitReady(t, cluster)
-		}
-		finishJob, finishMessage := startLongJob(f), startFailingMessage(f)
-		checkConsumers(t, "released", cluster)
+func TestCurrentClientWorksWithNodesOfLastRelease(t *testing.T) {
+	slow.Test(t)
+	old, err := released.Build(t.Context(), released.Latest, clustertest.TempDir(t))
+	requireRelease(t, err)
+	current, link := clustertest.Build(t), filepath.Join(t.TempDir(), "kvnode")
+	clustertest.BuildClient(t)
+	require.NoError(t, os.Symlink(old.Node, link))
+	cluster := clustertest.Start(t, localcluster.Config{Binary: link})
+	f, nodes := newFixture(t, cluster), cluster.Nodes()
+	restart := func(node *localcluster.Node, binary string) {
+		require.NoError(t, errors.Join(os.Remove(link), os.Symlink(binary, link), node.Restart(f.ctx)))
+		clustertest.WaitReady(t, cluster)
+	}
+	finishJob, finishMessage := startLongJob(f), startFailingMessage(f)
+	checkConsumers(t, "released", cluster)
 
+	restart(nodes[0], current)
+	for clustertest.WaitReady(t, cluster) == nodes[0] {
 		restart(nodes[0], current)
-		for clustertest.WaitReady(t, cluster) == nodes[0] {
-			restart(nodes[0], current)
-		}
-		checkSequencedWrites(f, cluster, version, 1)
-		restart(nodes[1], current)
-		for clustertest.WaitReady(t, cluster) == nodes[2] {
-			restart(nodes[2], old.Node)
-		}
-		checkConsumers(t, "current leader at the old level", cluster)
-		checkSequencedWrites(f, cluster, version, 2)
+	}
+	checkSequencedWriteAppliesOnce(f, cluster, 1)
+	restart(nodes[1], current)
+	for clustertest.WaitReady(t, cluster) == nodes[2] {
+		restart(nodes[2], old.Node)
+	}
+	checkConsumers(t, "current leader with a released follower", cluster)
+	checkSequencedWriteAppliesOnce(f, cluster, 2)
 
-		restart(nodes[2], current)
-		f.await("the current feature level", func() bool {
-			_, status, _ := cluster.Leader(f.ctx)
-			return status.GetFeatureLevel() == fsm.FeatureLevel
-		})
-		checkConsumers(t, "upgraded", cluster)
-		finishJob()
-		finishMessage()
-		if released.Levels[version] >= 3 { // earlier releases have no "once" command
-			checkJobWaitsWhileStopped(f, old.Client)
-		}
+	restart(nodes[2], current)
+	f.await("the current feature level", func() bool {
+		_, status, _ := cluster.Leader(f.ctx)
+		return status.GetFeatureLevel() == fsm.FeatureLevel
 	})
+	checkConsumers(t, "upgraded", cluster)
+	finishJob()
+	finishMessage()
+	checkJobWaitsWhileStopped(f, old.Client)
 }
 
-// checkJobWaitsWhileStopped checks that an earlier kvclient reports a stopped job as in progress.
+// checkJobWaitsWhileStopped checks that the last release's kvclient reports a stopped job as in progress.
 func checkJobWaitsWhileStopped(f *fixture, kvclient string) {
 	job := func() *exec.Cmd {
 		cmd := f.once("stopped", "exit 42")

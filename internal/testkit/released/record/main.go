@@ -14,6 +14,8 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -107,7 +109,7 @@ func record(ctx context.Context, programs released.Programs, out string) (err er
 		return err
 	}
 	defer func() { _ = n.stop() }() // The node has already been stopped, unless an earlier step failed.
-	if err := n.await(ctx, "GET /metrics", atCurrentLevel); err != nil {
+	if err := n.await(ctx, "GET /metrics", atLeastLevel(fsm.FeatureLevel)); err != nil {
 		return err
 	}
 	items, err := n.publicInterface(ctx)
@@ -139,7 +141,16 @@ func save(out, dir string, s *recordedState, items []string) error {
 		pack(dir, filepath.Join(out, dataFile)))
 }
 
-// atCurrentLevel reports whether the node has reached the current feature level.
-func atCurrentLevel(metrics result) bool {
-	return strings.Contains(metrics.Text, fmt.Sprintf("\nkvonce_feature_level %d\n", fsm.FeatureLevel))
+var levelMetric = regexp.MustCompile(`(?m)^kvonce_feature_level (\d+)$`)
+
+// atLeastLevel returns a predicate that accepts the metrics of a node that has reached a level.
+func atLeastLevel(level uint32) func(result) bool {
+	return func(metrics result) bool {
+		match := levelMetric.FindStringSubmatch(metrics.Text)
+		if match == nil {
+			return false
+		}
+		reached, err := strconv.ParseUint(match[1], 10, 32)
+		return err == nil && uint32(reached) >= level
+	}
 }

@@ -24,7 +24,7 @@ const (
 	stopTimeout  = time.Minute
 )
 
-// node is a single-node cluster of any kvnode version. It is configured through environment
+// node is a process of any kvnode version. It is configured through environment
 // variables and accessed only through its public interfaces.
 type node struct {
 	env                []string
@@ -42,22 +42,48 @@ func start(ctx context.Context, programs released.Programs, dir string, flags ..
 	if err != nil {
 		return nil, err
 	}
-	if err := n.await(ctx, "GET /readyz", func(a result) bool { return a.Code == http.StatusOK }); err != nil {
+	if err := n.await(ctx, "GET /readyz", hasCode(http.StatusOK)); err != nil {
 		return nil, errors.Join(err, n.stop())
 	}
 	return n, nil
 }
 
-// launch starts a node's process.
+// launch starts the process of a single-node cluster, on free ports.
 func launch(ctx context.Context, programs released.Programs, dir string, flags []string) (*node, error) {
 	port, release, err := freeport.Reserve()
 	if err != nil {
 		return nil, err
 	}
-	n := &node{programs: programs, clients: freeport.Address(port + 1), http: freeport.Address(port + 3), exited: make(chan struct{}), release: release}
-	raft := freeport.Address(port + 2)
-	n.env = append(slices.DeleteFunc(os.Environ(), isKvonceEnv), "KVNODE_ID=n1", "KVNODE_DATA_DIR="+dir, "KVNODE_INITIAL_CLUSTER=n1="+raft, "KVNODE_LISTEN_RAFT="+raft,
-		"KVNODE_ADVERTISE_RAFT="+raft, "KVNODE_LISTEN_CLIENT="+n.clients, "KVNODE_LISTEN_HTTP="+n.http, "KVNODE_OUTPUT=json",
+	m := member{id: "n1", dir: dir, port: port}
+	m.initialCluster = m.founder()
+	n, err := m.launch(ctx, programs, flags)
+	if err != nil {
+		release()
+		return nil, err
+	}
+	n.release = release
+	return n, nil
+}
+
+// member is a node's place in its cluster.
+type member struct {
+	id, dir, initialCluster string
+	port                    int // The node listens on the three ports after this one.
+}
+
+func (m member) raftAddress() string { return freeport.Address(m.port + 2) }
+
+// founder returns the member's entry in --initial-cluster.
+func (m member) founder() string { return m.id + "=" + m.raftAddress() }
+
+// launch starts the member's process.
+func (m member) launch(ctx context.Context, programs released.Programs, flags []string) (*node, error) {
+	n := &node{programs: programs, clients: freeport.Address(m.port + 1), http: freeport.Address(m.port + 3),
+		exited: make(chan struct{}), release: func() {}}
+	n.env = append(slices.DeleteFunc(os.Environ(), isKvonceEnv),
+		"KVNODE_ID="+m.id, "KVNODE_DATA_DIR="+m.dir, "KVNODE_INITIAL_CLUSTER="+m.initialCluster,
+		"KVNODE_LISTEN_RAFT="+m.raftAddress(), "KVNODE_ADVERTISE_RAFT="+m.raftAddress(),
+		"KVNODE_LISTEN_CLIENT="+n.clients, "KVNODE_LISTEN_HTTP="+n.http, "KVNODE_OUTPUT=json",
 		"KVNODE_ARCHIVE_RECORDS=4", // Use a low threshold, so that the session's few messages are archived.
 		"KVCLIENT_ENDPOINTS="+n.clients, "KVCLIENT_OUTPUT=json", "KVCLIENT_TIMEOUT=1m")
 	inner, cancel := context.WithCancel(ctx)
@@ -66,12 +92,12 @@ func launch(ctx context.Context, programs released.Programs, dir string, flags [
 	cmd := exec.CommandContext(inner, programs.Node, append([]string{"--parent-pipe"}, flags...)...)
 	cmd.Env, cmd.Stderr, cmd.WaitDelay = n.env, &n.log, stopTimeout
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	if _, err = cmd.StdinPipe(); err == nil {
+	_, err := cmd.StdinPipe()
+	if err == nil {
 		err = cmd.Start()
 	}
 	if err != nil {
 		cancel()
-		release()
 		return nil, err
 	}
 	go func() {
@@ -117,6 +143,10 @@ func (n *node) token(s step) string { return n.tokens[cmp.Or(s.User, administrat
 type result struct {
 	Code int    `json:"code"`
 	Text string `json:"text"`
+}
+
+func hasCode(code int) func(result) bool {
+	return func(r result) bool { return r.Code == code }
 }
 
 func (n *node) do(ctx context.Context, s step) (result, error) {

@@ -23,11 +23,16 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
+func buildCurrent(t *testing.T) released.Programs {
+	t.Helper()
+	slow.Test(t)
+	return released.Programs{Node: clustertest.Build(t), Client: clustertest.BuildClient(t)}
+}
+
 // startCurrent starts a node of the current version on the given data directory.
 func startCurrent(t *testing.T, dir string) *node {
 	t.Helper()
-	slow.Test(t)
-	programs := released.Programs{Node: clustertest.Build(t), Client: clustertest.BuildClient(t)}
+	programs := buildCurrent(t)
 	n, err := start(within(t), programs, dir)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, n.stop()) })

@@ -1,7 +1,7 @@
 // Command worker handles one message and prints what happened. Tests build it with the client
-// library of each release.
+// library of the last release.
 //
-// Usage: worker ENDPOINTS MODE CONSUMER KEY succeed|fail|reject
+// Usage: worker ENDPOINTS MODE CONSUMER KEY succeed|fail|reject|crash
 package main
 
 import (
@@ -16,8 +16,9 @@ import (
 )
 
 var modes = map[string][]client.ConsumerOption{
-	"lease":    {client.WithLease(time.Minute)},
-	"external": {client.WithExternal(24 * time.Hour)},
+	"lease":          {client.WithLease(time.Minute)},
+	"external":       {client.WithExternal(24 * time.Hour)},
+	"short-external": {client.WithExternal(24 * time.Hour), client.WithLease(2 * time.Second)},
 }
 
 type printedDelivery struct{}
@@ -43,9 +44,11 @@ func main() {
 	m := client.Message{Key: key, Body: []byte(key), Delivery: printedDelivery{}}
 	_, err = c.Consumer(consumer, modes[mode]...).Handle(ctx, m, func(_ context.Context, w *client.Work) ([]byte, error) {
 		if mode == "external" {
-			fmt.Println("sent", w.Grant.IdempotencyKey())
+			fmt.Println("sent", w.Grant.IdempotencyKey(), fmt.Sprint("maybe-sent=", w.Grant.MaybeSent()))
 		}
 		switch behaviour {
+		case "crash":
+			os.Exit(42)
 		case "fail":
 			return nil, client.NotSent(errors.New("failed"))
 		case "reject":

@@ -111,8 +111,7 @@ scenarios() {
 	KVONCE_EXTENDED_TESTS=$extended full_run -parallel 3 -run '^TestScenarios$' ./jepsen # they wait most of the time
 	if [ -n "$extended" ]; then passed TestScenarios/fleet; fi
 	show_skips
-	grep -q -- '--- PASS: TestScenarios/upgrade' "$log" || { echo "an upgrade scenario must run in CI"; return 1; }
-	none_skipped TestScenarios/upgrade
+	passed TestScenarios/{upgrade,backup} # They need the Git history.
 	passed TestScenarios/abuse # its nodes run with the race detector
 	if can_mount_fuse && can_create_networks; then none_skipped TestScenarios; fi
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/jepsen/planted"
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
@@ -47,7 +46,7 @@ func TestCaughtByMustNameSomethingThatRunsOnEachCommit(t *testing.T) {
 	} {
 		assert.ErrorContains(t, checkTestRuns(fixture, test), want, test)
 	}
-	for _, name := range []string{"missing", "accidents", "upgrade-" + released.Numbers[released.Versions[1]]} {
+	for _, name := range []string{"missing", "accidents", simulated[0]} {
 		assert.ErrorContains(t, checkCaughtBy(&planted.Fault{Scenario: name}), "does not run on each commit", name)
 	}
 	assert.ErrorContains(t, checkCaughtBy(&planted.Fault{Package: "sdk/typescript", Test: "Test"}), "does not test")

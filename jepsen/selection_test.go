@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/jepsen/scenario"
 )
@@ -26,20 +25,11 @@ var extended = []string{"fleet"}
 
 func isExtended(s *scenario.Scenario) bool { return slices.Contains(extended, s.Name) }
 
-// runsOnEachCommit reports whether CI runs a scenario for every commit. The number of upgrades grows
-// with each release, so it upgrades only from the oldest and the newest. The exception is the only
-// upgrade with a load balancer.
-func runsOnEachCommit(s *scenario.Scenario) bool {
-	if slices.Contains(simulated, s.Name) {
-		return false
-	}
-	oldest, newest := released.Versions[0], released.Versions[len(released.Versions)-1]
-	return !s.Released || s.From == oldest || s.From == newest || s.Balanced
-}
+func isSimulated(s *scenario.Scenario) bool { return slices.Contains(simulated, s.Name) }
 
 // scenariosOnEachCommit does not depend on the environment, so a full run checks the same list.
 func scenariosOnEachCommit() []*scenario.Scenario {
-	return slices.DeleteFunc(scenario.All(), func(s *scenario.Scenario) bool { return !runsOnEachCommit(s) })
+	return slices.DeleteFunc(scenario.All(), isSimulated)
 }
 
 // selection returns the scenarios that this run includes.

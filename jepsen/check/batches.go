@@ -46,7 +46,6 @@ func Batches(ops []history.Operation, expect Expect) history.Verdict {
 	}
 	f.needAtLeast("calls that ran as a batch", batched, 1)
 	f.needAtLeast("sets of Handle calls that sent a batch", shared, min(handles, 1))
-	f.needAtLeast("calls that fell back to single messages", singly, expect.BatchFallbacks)
 	f.needAtLeast("replayed batches", replays, expect.BatchReplays)
 	return f.verdict("%d messages of %d entities, %d calls as a batch, %d singly, %d runs and %d sets of Handle calls "+
 		"with batches, %d replayed batches", len(effects), len(ledger.Values), batched, singly, combined, shared, replays)

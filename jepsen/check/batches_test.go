@@ -69,9 +69,8 @@ func TestBatchesAcceptsWithheldOpsOnlyForDuplicates(t *testing.T) {
 func TestBatchesNeedsEvidence(t *testing.T) {
 	r := newBatchRun()
 	requireResult(t, history.Pass, r.check(check.Expect{}), "one call ran as a batch")
-	requireResult(t, history.Undecided, r.check(check.Expect{BatchFallbacks: 1}), "no call fell back")
 	r.second[1].Index++
-	requireResult(t, history.Undecided, r.check(check.Expect{BatchFallbacks: 1}), "no call ran as a batch")
+	requireResult(t, history.Undecided, r.check(check.Expect{}), "no call ran as a batch")
 	requireResult(t, history.Undecided, check.Batches(nil, check.Expect{}), "the ledger was not read")
 }
 

@@ -27,8 +27,6 @@ type Expect struct {
 	// LateWrites is the minimum number of writes that the cluster must reject because the writer
 	// had lost its lock.
 	LateWrites int `json:"late_writes,omitempty"`
-	// BatchFallbacks is the minimum number of batch calls that must send their messages singly.
-	BatchFallbacks int `json:"batch_fallbacks,omitempty"`
 	// BatchReplays is the minimum number of batches whose retry must get the stored response.
 	BatchReplays int `json:"batch_replays,omitempty"`
 	// WithheldOps accepts a duplicate in a batch without its operations' results. A node withholds

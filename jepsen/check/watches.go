@@ -30,9 +30,8 @@ const (
 )
 
 // watchEndings lists the error codes with which a watch may end. The empty string means no error. A
-// client gets the other codes if it can reach only nodes from an earlier release, or only nodes of
-// another cluster.
-var watchEndings = []string{"", "UNKNOWN_COMMAND", "WRONG_CLUSTER"}
+// client gets the other code if it can reach only nodes of another cluster.
+var watchEndings = []string{"", "WRONG_CLUSTER"}
 
 // Watches checks every batch of every watcher against the history of writes.
 func Watches(ops []history.Operation, expect Expect) history.Verdict {

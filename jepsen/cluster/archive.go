@@ -36,8 +36,7 @@ func (n *Node) ArchiveBatch() int {
 	return all[(n.number-1)%len(all)]
 }
 
-// archiveThreshold returns the environment variable that sets the node's archiving threshold. The
-// threshold is not passed as a flag, because earlier releases would reject the flag.
+// archiveThreshold returns the environment variable that sets the node's archiving threshold.
 func (n *Node) archiveThreshold() string {
 	return fmt.Sprint("KVNODE_ARCHIVE_RECORDS=", n.ArchiveBatch())
 }

@@ -132,9 +132,7 @@ func TestLoopbackSupportsDelayAndResetButNotLoss(t *testing.T) {
 			require.Equal(t, "1", get(t, open(t, client.WithPinnedEndpoints(n.ProxyAddress())), "a"))
 			value := strings.Repeat("1", 1<<16)
 			putOverHTTP(t, n, "b", value)
-			raft, callers := c.PassedTo(n, leader)
-			require.Positive(t, raft)
-			require.Greater(t, raft+callers, int64(len(value)), "writes are forwarded to one of these ports, depending on the feature level")
+			require.Greater(t, c.PassedTo(n, leader), int64(len(value)), "the write is forwarded through the proxy")
 		}
 	}
 	lossy := func(string, string, cluster.Link) cluster.Link { return cluster.Link{Loss: 0.1} }

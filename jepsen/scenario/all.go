@@ -5,7 +5,6 @@ package scenario
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/check"
@@ -40,17 +39,16 @@ var common = atLeast(30, history.Append, history.List, history.Increment, histor
 
 // All returns the scenarios of the short test suite, in order.
 func All() []*Scenario {
-	return slices.Concat([]*Scenario{
-		backups(), backupUpgrade(),
+	return []*Scenario{
+		backups(),
 		droppedResponses(), killLeader(), pauseLeader(), partitions(), majorities(), silentCut(), delays(),
 		snapshotInstall(), lateSnapshot(), slowLink(), olderCopy(), restartAll(), crashPoints(), clocks(), diskFaults(),
 		damagedFiles(), scarcity(), membership(), rollingReplacement(), newAddresses(), powerCut(), abuse(), payments(),
-	}, upgrades(), []*Scenario{
-		stranger(), changeInDoubt(), succession(), recovery(),
+		upgrade(), stranger(), changeInDoubt(), succession(), recovery(),
 		archiveDisks(), archiveGenerations(), archiveCopy(), archiveDamage(), archiveTransfer(),
 		watchResets(), pausedHolders(),
 		batchLimits(), oneAddress(), fleetFailover(),
-	})
+	}
 }
 
 // Named returns the scenario with the given name, or nil if there is none.

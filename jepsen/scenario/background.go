@@ -6,11 +6,9 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/jepsen/cluster"
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
@@ -56,12 +54,9 @@ func (m *harness) startBackground(traffic context.Context) (*background, error) 
 	return b, errors.Join(b.watches.Start(traffic), b.locks.Start(traffic))
 }
 
-// finish runs the final checks of the background workloads. It skips the checks if a member
-// still runs an earlier release, which can happen when a schedule has been shrunk. The checkers
-// then report an undecided result.
+// finish runs the final checks of the background workloads.
 func (b *background) finish(ctx context.Context, m *harness) error {
-	released := func(n *cluster.Node) bool { return n.Binary() == m.old }
-	if b == nil || slices.ContainsFunc(m.environment.Members(), released) {
+	if b == nil {
 		return nil
 	}
 	err := errors.Join(b.watches.Finish(ctx, m.environment.Retired), b.locks.Finish(ctx))

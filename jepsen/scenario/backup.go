@@ -41,6 +41,8 @@ func backups() *Scenario {
 		About: "all nodes are destroyed twice, amid kills, partitions, snapshots and a failing store; every point " +
 			"restored from the continuous backup equals the history, and a current backup restores despite mistakes",
 		Backend: cluster.Loopback, Backup: true, NoBackground: true,
+		// The current version never serves at the held level, so the last release writes that data.
+		Released: true,
 		// A node that catches up from a snapshot lacks entries, and may leave a gap if it leads
 		// before they are shipped. The scenario forbids gaps that it did not make, so it takes all
 		// snapshots.
@@ -50,7 +52,8 @@ func backups() *Scenario {
 		Steps: func(ctx context.Context, r *Run) error {
 			b := &backupRun{Run: r, backupSetup: r.backup}
 			return inOrder(ctx,
-				b.identify, b.protect, b.raiseLevel, b.awaitParts, b.awaitPruning, b.failStoreAndNodes, b.destroyAndRestore,
+				b.identify, b.protect, b.upgradeAll, b.awaitParts, b.killDuringBase, b.awaitParts,
+				b.awaitPruning, b.failStoreAndNodes, b.destroyAndRestore,
 				b.identify, b.breakChain, b.protect, b.awaitPruning, b.destroyAndRestore,
 				b.identify, b.protect, b.makeMistakes, b.finish)
 		},
@@ -175,19 +178,16 @@ func (b *backupRun) awaitPruning(ctx context.Context) error {
 	return err
 }
 
-func (b *backupRun) setFlags(flags ...string) {
-	for _, n := range b.Cluster.Nodes() {
-		n.SetFlags(flags...)
-	}
-}
-
-// raiseLevel releases the hold with a rolling restart, and notes indexes before and after the rise.
-func (b *backupRun) raiseLevel(ctx context.Context) (err error) {
+// upgradeAll stops all nodes and starts the current version, as a cluster below the minimum feature
+// level must. It notes indexes before and after the rise.
+func (b *backupRun) upgradeAll(ctx context.Context) (err error) {
 	if b.current.held, err = b.awaitLevel(ctx, heldLevel); err != nil {
 		return err
 	}
-	b.setFlags(releaseLevel)
-	if err := fault.Restart(fault.Everyone).Inject(ctx, b.Env, b.Cluster.Nodes()); err != nil {
+	for _, n := range b.Cluster.Nodes() {
+		n.SetBinary(b.Today)
+	}
+	if err := b.restartAll(ctx); err != nil {
 		return err
 	}
 	b.current.risen, err = b.awaitLevel(ctx, fsm.FeatureLevel)
@@ -275,8 +275,10 @@ func (b *backupRun) breakChain(ctx context.Context) error {
 }
 
 func (b *backupRun) restartAll(ctx context.Context, flags ...string) error {
-	b.setFlags(append(flags, releaseLevel)...)
 	nodes := b.Cluster.Nodes()
+	for _, n := range nodes {
+		n.SetFlags(append(flags, releaseLevel)...)
+	}
 	return errors.Join(b.Kill(ctx, nodes...), b.Start(ctx, nodes...), b.AwaitHealthy(ctx))
 }
 

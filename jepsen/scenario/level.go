@@ -10,22 +10,18 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/jepsen/cluster"
 	"github.com/kvonce/kvonce/jepsen/fault"
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-// History notes that an upgrade scenario must record.
+// History notes that the upgrade scenario must record.
 const (
-	levelRisen   = "the feature level has risen at all nodes"
-	oldRefused   = "a node of the released version was refused, and let in with today's"
-	oldAccepted  = "a node of the released version joined, and was then upgraded"
-	level3Shared = "nodes of both versions archived messages and served a lock"
+	levelRisen     = "the feature level has risen at all nodes"
+	oldRefused     = "a node of the released version was refused, and let in with today's"
+	oldAccepted    = "a node of the released version joined, and was then upgraded"
+	versionsShared = "nodes of both versions archived messages and served a lock"
 )
-
-// archiveAndLocksLevel is the feature level that introduced the archive and locks.
-const archiveAndLocksLevel = 3
 
 // oldMembers returns the IDs of the members that run the released version.
 func (r *Run) oldMembers() (ids []string) {
@@ -37,19 +33,12 @@ func (r *Run) oldMembers() (ids []string) {
 	return ids
 }
 
-// checkLevelHeld checks that the feature level and the archive's format do not exceed what the
-// remaining old nodes support.
-func (r upgrading) checkLevelHeld(ctx context.Context) error {
+// checkLevelHeld checks that the feature level does not exceed what the remaining old nodes support.
+func (r *Run) checkLevelHeld(ctx context.Context) error {
 	old := r.oldMembers()
 	for id, s := range r.Cluster.Survey(ctx) {
-		if len(old) > 0 && s.GetFeatureLevel() > r.oldLevel {
+		if len(old) > 0 && s.GetFeatureLevel() > releasedLevel {
 			return &fault.Misbehaviour{Text: fmt.Sprintf("%s is at feature level %d while %v are of the released version", id, s.GetFeatureLevel(), old)}
-		}
-	}
-	for _, n := range r.Members() {
-		files := n.Glob(cluster.ArchiveCatalog, cluster.ArchiveGenerations, cluster.ArchiveIncoming)
-		if len(old) > 0 && r.oldLevel < fsm.GenerationsLevel && len(files) > 0 {
-			return &fault.Misbehaviour{Text: fmt.Sprintf("%s has %v, which the released version cannot read", n.ID(), files)}
 		}
 	}
 	return nil
@@ -57,15 +46,15 @@ func (r upgrading) checkLevelHeld(ctx context.Context) error {
 
 // checkOldMembersReported checks that the upgraded nodes correctly report which members prevent the
 // feature level from rising.
-func (r upgrading) checkOldMembersReported(ctx context.Context) error {
-	if !r.raisesLevel() {
+func (r *Run) checkOldMembersReported(ctx context.Context) error {
+	if !upgradeRaisesLevel {
 		return nil
 	}
 	old := r.oldMembers()
 	for id, s := range r.Cluster.Survey(ctx) {
 		var named []string
 		for _, m := range s.GetMembers() {
-			if m.GetFeatureLevel() <= r.oldLevel {
+			if m.GetFeatureLevel() <= releasedLevel {
 				named = append(named, m.GetId())
 			}
 		}
@@ -76,11 +65,11 @@ func (r upgrading) checkOldMembersReported(ctx context.Context) error {
 	return nil
 }
 
-// awaitLevel3InUse waits until every member of a mixed-version cluster has archived messages, and
-// the cluster has applied a new write under a lock. It does nothing if the release lacks these.
-func (r upgrading) awaitLevel3InUse(ctx context.Context) error {
+// awaitArchiveAndLocks waits until every member of a mixed-version cluster has archived messages, and
+// the cluster has applied a new write under a lock.
+func (r *Run) awaitArchiveAndLocks(ctx context.Context) error {
 	old := len(r.oldMembers())
-	if r.oldLevel < archiveAndLocksLevel || old == 0 || old == len(r.Members()) {
+	if old == 0 || old == len(r.Members()) {
 		return nil
 	}
 	since := r.Recorder.Now()
@@ -99,14 +88,14 @@ func (r upgrading) awaitLevel3InUse(ctx context.Context) error {
 		return nil
 	})
 	if err == nil {
-		r.Recorder.Event(history.Event{Type: history.Note, Text: level3Shared})
+		r.Recorder.Event(history.Event{Type: history.Note, Text: versionsShared})
 	}
 	return err
 }
 
 // joinWithRelease checks that the cluster accepts n although it runs the released version, because
 // the feature level has not risen. It then upgrades n.
-func (r upgrading) joinWithRelease(ctx context.Context, n *cluster.Node) error {
+func (r *Run) joinWithRelease(ctx context.Context, n *cluster.Node) error {
 	c, err := r.Open(ctx)
 	if err != nil {
 		return err
@@ -115,7 +104,7 @@ func (r upgrading) joinWithRelease(ctx context.Context, n *cluster.Node) error {
 	if err := r.join(ctx, c, n); err != nil {
 		return err
 	}
-	if err := r.awaitLevel3InUse(ctx); err != nil {
+	if err := r.awaitArchiveAndLocks(ctx); err != nil {
 		return err
 	}
 	// No replay is checked here: the asker's connection to n may still be backing off, because n
@@ -139,11 +128,11 @@ func (r *Run) join(ctx context.Context, c *client.Client, n *cluster.Node) error
 
 // awaitLevelIncrease waits until all nodes have raised their feature level, which must happen
 // automatically.
-func (r upgrading) awaitLevelIncrease(ctx context.Context) error {
+func (r *Run) awaitLevelIncrease(ctx context.Context) error {
 	err := fault.Until(ctx, settleTimeout, func(ctx context.Context) error {
 		all := r.Cluster.Survey(ctx)
 		for _, n := range r.Cluster.Nodes() {
-			if level := all[n.ID()].GetFeatureLevel(); level <= r.oldLevel && !r.Retired[n.ID()] {
+			if level := all[n.ID()].GetFeatureLevel(); level <= releasedLevel && !r.Retired[n.ID()] {
 				return fmt.Errorf("%s is at feature level %d", n.ID(), level)
 			}
 		}
@@ -156,7 +145,7 @@ func (r upgrading) awaitLevelIncrease(ctx context.Context) error {
 	return nil
 }
 
-// joinAfterUpgrade checks that the cluster rejects n while n runs the earlier release, and accepts
+// joinAfterUpgrade checks that the cluster rejects n while n runs the last release, and accepts
 // n once it runs the current version. This shows that the version was the only reason for the
 // rejection.
 func (r *Run) joinAfterUpgrade(ctx context.Context, n *cluster.Node) error {

@@ -165,8 +165,7 @@ func (m *harness) checkLeaks(ctx context.Context, before map[string]cluster.Usag
 var forbiddenLogLine = regexp.MustCompile(`^panic:|DATA RACE|^fatal error:|level=ERROR.*(?:ALARM|digest)|level=ERROR.*; every node skips`)
 
 // clockAlarm matches the clock skew alarm, which is expected only if a fault has skewed the clocks.
-// The second alternative is the wording of earlier releases.
-var clockAlarm = regexp.MustCompile(`clock skew exceeds|the wall clock of this node is off`)
+var clockAlarm = regexp.MustCompile(`clock skew exceeds`)
 
 // gapAlarm matches the alarm about a gap in the continuous backup, which the backup scenario
 // causes.

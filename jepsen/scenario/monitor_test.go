@@ -33,15 +33,6 @@ func TestMonitorMatchesCurrentLogMessages(t *testing.T) {
 	}
 }
 
-// The upgrade scenarios also run releases 0.1.0 and 0.2.0, so the monitor must recognize their log
-// messages too.
-func TestMonitorMatchesLogMessagesOfEarlierReleases(t *testing.T) {
-	requireReported(t, "ALARM: the wall clock of this node is off", true)
-	requireReported(t, "ALARM: the voters have different states and no majority agrees", false)
-	requireReported(t, "log entry can't be read; every node skips it", false)
-	requireReported(t, "after entry 7 the state of this node has digest 00000000000000ff", false)
-}
-
 func TestMonitorReportsADataRaceWithItsStackTraces(t *testing.T) {
 	const first, traces = "WARNING: DATA RACE", "Write at 0x01 by goroutine 7:\n  main.f()\n\nPrevious read:\n  main.g()"
 	require.Regexp(t, forbiddenLogLine, first)

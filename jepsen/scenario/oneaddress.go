@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/jepsen/check"
 	"github.com/kvonce/kvonce/jepsen/cluster"
 	"github.com/kvonce/kvonce/jepsen/fault"
@@ -17,15 +16,12 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// lastWithoutForwarding is the last release whose followers cannot serve a client's writes.
-const lastWithoutForwarding = released.V050
-
 func oneAddress() *Scenario {
 	return &Scenario{
 		Name: "one-address",
 		About: "clients with certificates and roles reach the cluster only through a load balancer, during a rolling " +
-			"upgrade from release " + released.Numbers[lastWithoutForwarding] + " and while leaders are killed, paused and partitioned",
-		Released: true, From: lastWithoutForwarding, Balanced: true,
+			"restart and while leaders are killed, paused and partitioned",
+		Balanced: true,
 		Workloads: func(r *Run) []workload.Workload {
 			return append(mixed(r), workload.OrderedAppends(), workload.UnregisteredAppends())
 		},
@@ -45,12 +41,8 @@ func throughOneAddress(ctx context.Context, r *Run) error {
 	if err := enableRoles(ctx, root); err != nil {
 		return err
 	}
-	var upgrades []fault.Fault
-	for _, n := range r.Cluster.Nodes() {
-		upgrades = append(upgrades, fault.Exchange("upgrade", r.Today, fault.Only(n)))
-	}
-	err = During(mixedVersionTime, 0, upgrades...)(ctx, r)
-	if err == nil && len(upgrading{Run: r}.oldMembers()) == 0 { // a replayed schedule may skip some upgrades
+	err = During(time.Second, 0, fault.Restart(fault.Everyone))(ctx, r)
+	if err == nil {
 		err = r.checkEveryNodeServes(ctx)
 	}
 	if err == nil {

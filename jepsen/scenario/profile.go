@@ -5,8 +5,6 @@ package scenario
 import (
 	"fmt"
 	"math/rand/v2"
-
-	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // origin is the history that a cluster has gone through before the faults begin.
@@ -24,8 +22,7 @@ var origins = []origin{bootstrapped, replaced, upgraded, restored, recovered}
 
 // profile holds the parameters of a round, which are derived from its seed.
 type profile struct {
-	origin  origin
-	release string // the version that an upgraded cluster starts with
+	origin origin
 	// The snapshot field makes all members take a snapshot before the faults. The compacts field
 	// makes them take frequent snapshots.
 	snapshot, compacts bool
@@ -41,7 +38,7 @@ func drawProfile(seed uint64) profile {
 	random := rand.New(rand.NewPCG(seed, 13))
 	snapshot := seed%2 == 0
 	return profile{
-		origin: origins[seed%uint64(len(origins))], release: pick(random, released.Versions...),
+		origin:   origins[seed%uint64(len(origins))],
 		snapshot: snapshot, compacts: pick(random, false, snapshot),
 		valueBytes: pick(random, 256, 32<<10, 128<<10, 1<<20), logMiB: pick(random, 0, 0, 20, 60),
 		slowLinks: pick(random, false, false, true), memoryMiB: pick(random, 0, 768),
@@ -51,12 +48,8 @@ func drawProfile(seed uint64) profile {
 func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
 
 func (p profile) String() string {
-	text := string(p.origin)
-	if p.origin == upgraded {
-		text += fmt.Sprintf(" from %.7s", p.release)
-	}
 	return fmt.Sprintf("%s: snapshot=%t compaction=%t values=%dB log=%dMiB slow-links=%t memory-cap=%dMiB",
-		text, p.snapshot, p.compacts, p.valueBytes, p.logMiB, p.slowLinks, p.memoryMiB)
+		p.origin, p.snapshot, p.compacts, p.valueBytes, p.logMiB, p.slowLinks, p.memoryMiB)
 }
 
 func (p profile) flags() []string {

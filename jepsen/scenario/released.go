@@ -3,7 +3,6 @@
 package scenario
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,13 +11,13 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// released builds kvnode from an earlier release with the "faults" tag, if the scenario needs that
+// released builds kvnode from the last release with the "faults" tag, if the scenario needs that
 // binary. It returns ErrMissing if the clone lacks the Git history.
 func (s *Scenario) released(ctx context.Context, dir string) (string, error) {
 	if !s.Released {
 		return "", nil
 	}
-	p, err := released.Build(ctx, cmp.Or(s.From, released.Versions[0]), filepath.Join(dir, "released"), "-tags", "faults")
+	p, err := released.Build(ctx, released.Latest, filepath.Join(dir, "released"), "-tags", "faults")
 	if errors.Is(err, released.ErrNoHistory) {
 		return "", fmt.Errorf("%w: %w", ErrMissing, err)
 	}

@@ -102,7 +102,7 @@ type harness struct {
 	cluster      *cluster.Cluster
 	disks        map[string]*lossfs.FS
 	schedule     *os.File
-	old          string // path of the earlier release's kvnode, if the scenario needs it
+	old          string // path of the last release's kvnode, if the scenario needs it
 	backup       *backupSetup
 	balancer     *balancer
 	conns        []*grpc.ClientConn
@@ -262,11 +262,11 @@ func (m *harness) start(ctx context.Context) (err error) {
 		flags, env = append(flags, m.backup.flags...), append(env, m.backup.bucket.Env()...)
 	}
 	first := m.options.Binary
+	if m.scenario.Released {
+		first = m.old
+	}
 	// Use BoltDB on some nodes, so that both log stores are exposed to all faults.
 	nodeFlags := map[string][]string{"n2": {"--log-store=boltdb"}, "n4": {"--log-store=boltdb"}}
-	if m.scenario.Released {
-		first, nodeFlags = m.old, nil
-	}
 	m.cluster, err = cluster.New(cluster.Config{Nodes: m.scenario.Nodes, Joining: m.scenario.Joining, Dir: m.options.Dir, Binary: first,
 		Backend: m.scenario.Backend, Flags: flags, NodeFlags: nodeFlags, Env: env,
 		ArchiveRecords: m.scenario.ArchiveRecords, LogPipes: m.scenario.Accidents})

@@ -51,10 +51,8 @@ type Scenario struct {
 	Balanced bool
 	// Race requires a binary built with the race detector.
 	Race bool
-	// Released starts the nodes with an earlier release.
+	// Released starts the nodes with the last release.
 	Released bool
-	// From selects the earlier release from released.Versions. The default is the oldest release.
-	From string
 	// Workloads returns the workloads that generate the traffic. The next three fields are the
 	// numbers of additional raw-protocol clients:
 	//
@@ -97,7 +95,7 @@ type Run struct {
 	Seed     uint64
 	// Payments is copied from Options.
 	Payments int
-	// Today is the path of the current kvnode binary. Old is the path of the earlier release's
+	// Today is the path of the current kvnode binary. Old is the path of the last release's
 	// binary, if the scenario needs it.
 	Today, Old string
 	// Askers are the clients through which Scenario.Steps sends requests.

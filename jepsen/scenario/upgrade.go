@@ -15,49 +15,29 @@ import (
 	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
-// upgrades returns one scenario for each release. That of the oldest is named just "upgrade".
-func upgrades() (all []*Scenario) {
-	for _, version := range released.Versions {
-		all = append(all, upgradeFrom(version))
-	}
-	all[0].Name = "upgrade"
-	return all
-}
+// releasedLevel is the highest feature level that the last release supports.
+var releasedLevel = released.Levels[released.Latest]
 
-// upgrading is a run whose nodes started on an earlier release. That release supports feature
-// levels up to oldLevel.
-type upgrading struct {
-	*Run
-	oldLevel uint32
-}
+// upgradeRaisesLevel is true once the current version has a feature level that the last release lacks.
+var upgradeRaisesLevel = releasedLevel < fsm.FeatureLevel
 
-// raisesLevel reports whether the current version has a higher feature level than the release.
-func (r upgrading) raisesLevel() bool { return r.oldLevel < fsm.FeatureLevel }
-
-func upgradeFrom(version string) *Scenario {
-	from, number := upgrading{oldLevel: released.Levels[version]}, released.Numbers[version]
-	afterwards, notes, exits := "that release can still join", []string{oldAccepted}, 7
-	if from.raisesLevel() {
-		afterwards, notes = "the feature level then rises and excludes that release", []string{levelRisen, oldRefused}
-		exits = 8
-	}
-	if from.oldLevel >= archiveAndLocksLevel {
-		afterwards, notes = "both versions archive messages and grant locks; "+afterwards, append(notes, level3Shared)
-	}
-	fallbacks := 0
-	if from.oldLevel < fsm.BatchLevel {
-		fallbacks = 1
+func upgrade() *Scenario {
+	afterwards, notes, exits := "that release can still join", []string{versionsShared, oldAccepted}, 7
+	if upgradeRaisesLevel {
+		afterwards = "the feature level then rises and excludes that release"
+		notes, exits = []string{versionsShared, levelRisen, oldRefused}, 8
 	}
 	return &Scenario{
-		Name: "upgrade-" + number,
-		About: "rolling upgrade from release " + number + " with one rollback; " + afterwards +
+		Name: "upgrade",
+		About: "rolling upgrade from release " + released.Numbers[released.Latest] + " with one rollback; " +
+			"both versions archive messages and grant locks; " + afterwards +
 			"; authentication is enabled, and earlier requests stay deduplicated",
-		Released: true, From: version, Nodes: 4, Joining: 1, Flags: []string{"--snapshot-entries=100", "--trailing-entries=10"},
+		Released: true, Nodes: 4, Joining: 1, Flags: []string{"--snapshot-entries=100", "--trailing-entries=10"},
 		Workloads: func(r *Run) []workload.Workload { return append(allWorkloads(r), workload.Messages()) },
 		Workers:   2, Rate: 40, Copiers: 1, Askers: 1, Batches: true,
-		Steps: func(ctx context.Context, r *Run) error { return rollingUpgrade(ctx, upgrading{r, from.oldLevel}) },
+		Steps: rollingUpgrade,
 		Expect: check.Expect{Applied: common, Replayed: 50, LeaderChanges: 2, Restores: 2, Kills: exits, Notes: notes,
-			BatchFallbacks: fallbacks, FaultWindows: true},
+			FaultWindows: true},
 		Gap: 10 * time.Second,
 	}
 }
@@ -65,15 +45,15 @@ func upgradeFrom(version string) *Scenario {
 // mixedVersionTime is how long the mixed-version cluster serves traffic after each step.
 const mixedVersionTime = time.Second
 
-// rollingUpgrade upgrades all nodes from the earlier release to the current version. During the
+// rollingUpgrade upgrades all nodes from the last release to the current version. During the
 // upgrade, a node of each version acts as leader for followers of the other version, and sends them
 // its snapshots.
-func rollingUpgrade(ctx context.Context, r upgrading) error {
+func rollingUpgrade(ctx context.Context, r *Run) error {
 	nodes := r.Cluster.Nodes()[:3]
 	r.Random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	first, second, last := fault.Only(nodes[0]), fault.Only(nodes[1]), fault.Only(nodes[2])
 	err := r.acrossVersions(ctx,
-		fault.ExchangeLate("late-upgrade", r.Today, first), // all other nodes run the earlier release
+		fault.ExchangeLate("late-upgrade", r.Today, first), // all other nodes run the last release
 		fault.Lead(first),
 		fault.Exchange("downgrade", r.Old, first),
 		fault.Exchange("upgrade", r.Today, first),
@@ -84,7 +64,7 @@ func rollingUpgrade(ctx context.Context, r upgrading) error {
 	if err != nil || len(r.oldMembers()) > 0 { // a replayed schedule may skip some upgrades
 		return err
 	}
-	if !r.raisesLevel() {
+	if !upgradeRaisesLevel {
 		if err := r.toggleAuth(ctx); err != nil {
 			return err
 		}
@@ -92,12 +72,6 @@ func rollingUpgrade(ctx context.Context, r upgrading) error {
 	}
 	if err := r.awaitLevelIncrease(ctx); err != nil {
 		return err
-	}
-	// An archive without generations becomes the first one.
-	if r.oldLevel >= archiveAndLocksLevel && r.oldLevel < fsm.GenerationsLevel {
-		if err := r.AwaitGenerations(ctx, fault.Sealed); err != nil {
-			return err
-		}
 	}
 	if err := r.acrossVersions(ctx, fault.TooOld(r.Old, first)); err != nil {
 		return err
@@ -111,7 +85,7 @@ func rollingUpgrade(ctx context.Context, r upgrading) error {
 // acrossVersions runs faults while responses are being dropped. Each fault is confirmed once all
 // nodes replay the earlier responses. Healing completes once the digests of all nodes have been
 // recorded at the same index.
-func (r upgrading) acrossVersions(ctx context.Context, faults ...fault.Fault) error {
+func (r *Run) acrossVersions(ctx context.Context, faults ...fault.Fault) error {
 	for _, f := range faults {
 		inject, confirm := f.Inject, f.Confirm
 		f.Inject = func(ctx context.Context, e *fault.Env, nodes []*cluster.Node) error {
@@ -126,7 +100,7 @@ func (r upgrading) acrossVersions(ctx context.Context, faults ...fault.Fault) er
 			return errors.Join(confirm(ctx, e, nodes), r.checkReplayed(ctx), r.checkLevelHeld(ctx), r.checkOldMembersReported(ctx))
 		}
 		f.Heal = func(ctx context.Context, _ *fault.Env, _ []*cluster.Node) error {
-			return errors.Join(r.checkLevelHeld(ctx), r.awaitLevel3InUse(ctx), r.recordDigestsWhileIdle(ctx))
+			return errors.Join(r.checkLevelHeld(ctx), r.awaitArchiveAndLocks(ctx), r.recordDigestsWhileIdle(ctx))
 		}
 		if err := f.For(ctx, r.Env, mixedVersionTime); err != nil {
 			return err

@@ -17,15 +17,14 @@ import (
 const pollInterval = 50 * time.Millisecond
 
 // watchReadiness records a node's applied index when the node first reports ready after each start.
-// It ignores nodes of unrelated clusters, and nodes from earlier releases, which report ready too
-// early.
+// It ignores nodes of unrelated clusters.
 func (m *harness) watchReadiness(ctx context.Context, n *cluster.Node) {
 	var polled, since int64
 	starts, pending := n.State().Starts, false
 	for ; ctx.Err() == nil; workload.Sleep(ctx, pollInterval) {
 		now := m.recorder.Now()
 		if current := n.State().Starts; current != starts {
-			starts, since, pending = current, polled, n.Binary() == m.options.Binary && !n.Standalone()
+			starts, since, pending = current, polled, !n.Standalone()
 		}
 		polled = now
 		if !pending || !n.Running() {
@@ -75,7 +74,7 @@ func (m *harness) watchUsage(ctx context.Context) {
 func (m *harness) watchMemory(ctx context.Context) error {
 	for limit := m.scenario.MemoryMiB; limit > 0 && ctx.Err() == nil; workload.Sleep(ctx, surveyInterval) {
 		for _, n := range m.cluster.Nodes() {
-			if peak := n.PeakMemoryMiB(); peak > limit && n.Binary() == m.options.Binary {
+			if peak := n.PeakMemoryMiB(); peak > limit {
 				return fmt.Errorf("%s used %d MiB of memory, more than its cap of %d MiB", n.ID(), peak, limit)
 			}
 		}

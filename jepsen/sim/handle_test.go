@@ -1,15 +1,12 @@
 package sim
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/internal/server/node"
 	"github.com/kvonce/kvonce/jepsen/check"
 	"github.com/kvonce/kvonce/jepsen/history"
 	"github.com/kvonce/kvonce/jepsen/workload"
@@ -19,12 +16,7 @@ import (
 const handleOutage = 7 * time.Second
 
 func TestConcurrentHandleBalancesItsLedger(t *testing.T) {
-	for _, level := range []uint64{fsm.BatchLevel - 1, fsm.FeatureLevel} {
-		t.Run(fmt.Sprint("level", level), func(t *testing.T) {
-			simulate(t, func(w *world) { newRound(w, mix{route: direct, roles: true}).runHandlers() },
-				func(c *node.Config) { c.HoldLevel = level })
-		})
-	}
+	simulate(t, func(w *world) { newRound(w, mix{route: direct, roles: true}).runHandlers() })
 }
 
 func (r *round) runHandlers() {

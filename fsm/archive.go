@@ -50,12 +50,6 @@ func (s *State) MarkArchived(batch []*inbox.Record) { s.inbox.MarkArchived(batch
 // [inbox.Inbox.StartTail]. It changes neither the digest nor the result of any entry.
 func (s *State) StartTail(sink inbox.Sink) { s.inbox.StartTail(s.time, sink) }
 
-func (s *State) applyExpiryOrder() {
-	if s.Archives() {
-		s.inbox.ExpireInOrder()
-	}
-}
-
 // earliestNextTime returns the minimum cluster time of the next entry; see maxBytesPerMillisecond.
 func (s *State) earliestNextTime() uint64 {
 	if s.inbox.FinishedBytesAt(s.time) >= maxBytesPerMillisecond && s.Archives() {

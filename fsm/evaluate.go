@@ -69,7 +69,7 @@ func (e *evaluation) Keep() {
 	s.keys.keep(s.time, EventDelete)
 	settingsChanged := s.oldSettings != nil
 	if settingsChanged {
-		s.applyHTTPRetention()
+		s.applyRetentionSettings()
 	}
 	s.oldSettings = nil
 	s.oldAccess = nil

@@ -33,7 +33,9 @@ import (
 //	6  retention periods that persist when omitted; inbox calls with an unset sequence or for an else
 //	   branch; duplicates that report an operator's verdict; ImportItems
 //	7  PutKeepTTL and Refresh
-const FeatureLevel = 7
+//	8  entities that last while a message waits for an operator; undeclared consumers that follow a
+//	   raise of the default retention
+const FeatureLevel = 8
 
 // MinServingLevel is the lowest feature level at which a cluster accepts requests. The state machine
 // still supports the lower levels, because old logs and continuous backups replay at their own.
@@ -152,8 +154,8 @@ func (c *Command) Level() uint64 {
 func (s *State) raiseLevel(to uint64) {
 	if s.initialized && to > s.Level() {
 		s.rises = append(slices.Clip(s.rises), Rise{Level: to, Index: s.index, Time: s.time, Wall: s.entryWall})
-		s.applyHTTPRetention()
-		s.applyExpiryOrder()
+		s.applyRetentionSettings()
+		s.applyExpiryRules()
 	}
 }
 

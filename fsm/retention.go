@@ -17,11 +17,28 @@ const keptRetentionLevel = 6
 // when a later declaration omits them.
 func (s *State) keepsRetentions() bool { return s.Level() >= keptRetentionLevel }
 
-// applyHTTPRetention applies the current retention setting to the stored Idempotency-Keys. Below
-// retentionLevel, the setting takes effect only when the same user and route store a new key, which
-// is impossible while the inbox is full.
-func (s *State) applyHTTPRetention() {
+// lastingRetentionLevel is the feature level from which undeclared consumers follow a raise of
+// inbox_retention_ms, and from which an entity lasts while one of its messages waits for an operator.
+const lastingRetentionLevel = 8
+
+// applyRetentionSettings applies the current retention settings to the stored keys. Below
+// retentionLevel, that of Idempotency-Keys takes effect only when the same user and route store a new
+// key, which is impossible while the inbox is full.
+func (s *State) applyRetentionSettings() {
 	if s.Level() >= retentionLevel {
 		s.inbox.SetHTTPRetention(s.settings[HTTPRetention])
+	}
+	if s.Level() >= lastingRetentionLevel {
+		s.inbox.RaiseDefaultRetention(s.settings[InboxRetention])
+	}
+}
+
+// applyExpiryRules gives the inbox the expiry rules of the current feature level.
+func (s *State) applyExpiryRules() {
+	if s.Archives() {
+		s.inbox.ExpireInOrder()
+	}
+	if s.Level() >= lastingRetentionLevel {
+		s.inbox.PinEntities()
 	}
 }

@@ -79,3 +79,51 @@ func TestOmittedPeriodShortensNothingFromLevel6(t *testing.T) {
 		}
 	}
 }
+
+func (w *world) setInboxRetention(retention uint64) {
+	require.Zero(w.t, w.run(&Command{Kind: SetSettings, Changes: []Change{{InboxRetention, retention}}}).Failure)
+}
+
+func (w *world) periodsOf(consumer string) inbox.Spans {
+	c, _ := w.s.Inbox().Consumer(inbox.ConsumerKey{Name: consumer})
+	return c.Spans
+}
+
+func TestUndeclaredConsumerFollowsARaisedRetentionFromLevel8(t *testing.T) {
+	for level, want := range map[uint64]inbox.Status{7: inbox.Processed, 8: inbox.Duplicate} {
+		w := worldAt(t, level, Change{InboxRetention, 14 * second})
+		delivery := message(messageCall(inbox.Process, "m", "x"))
+		w.run(delivery)
+		w.setInboxRetention(30 * second)
+		w.idle(20 * second)
+		require.Equal(t, want, w.status(delivery), "level %d", level)
+	}
+}
+
+func TestRiseToLevel8AppliesAnEarlierRaiseOfTheRetention(t *testing.T) {
+	w := worldAt(t, 7)
+	w.run(message(messageCall(inbox.Process, "m", "x")))
+	w.setInboxRetention(30 * day)
+	w.apply(&Entry{Rise: 8})
+	want := inbox.Spans{Retention: 30 * day, ResultRetention: 30 * day, EntityRetention: 30 * day}
+	require.Equal(t, want, w.periodsOf("payments"))
+}
+
+func TestDefaultRetentionShortensNoConsumerAndChangesNoDeclaredOne(t *testing.T) {
+	w := worldAt(t, 8)
+	w.run(message(messageCall(inbox.Process, "m", "x")))
+	declaration := inbox.Call{Kind: inbox.SetConsumer, Declared: true, Spans: inbox.Spans{Retention: day}}
+	declaration.Name = "declared"
+	w.run(message(declaration))
+	request := messageCall(inbox.Process, "key", "x")
+	request.ConsumerKey = inbox.ConsumerKey{Scope: inbox.ScopeHTTP, Name: "\x00put"}
+	w.run(message(request))
+
+	for _, retention := range []uint64{30 * day, 2 * day, 20 * day} {
+		w.setInboxRetention(retention)
+		require.EqualValues(t, 30*day, w.periodsOf("payments").Retention)
+		require.EqualValues(t, day, w.periodsOf("declared").Retention)
+		route, _ := w.s.Inbox().Consumer(request.ConsumerKey)
+		require.Equal(t, w.s.Settings()[HTTPRetention], route.Retention)
+	}
+}

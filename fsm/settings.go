@@ -108,7 +108,7 @@ var settingInfos = [numSettings]SettingInfo{
 	InboxDeadLetters:     {"inbox_dead_letters", 100_000, 1, 100_000_000, "count", "maximum number of dead letters"},
 	InboxResultBytes:     {"inbox_result_bytes", 1 * mib, 1 * kib, 4 * mib, "bytes", "maximum size of a message's result plus its transaction's response"},
 	InboxPayloadBytes:    {"inbox_payload_bytes", 64 * kib, 0, inboxlimits.PayloadBytes, "bytes", "maximum payload stored in a dead letter; longer payloads are truncated"},
-	InboxRetention:       {"inbox_retention_ms", 14 * day, 1 * second, 100 * 365 * day, "milliseconds", "default retention of finished messages; affects new consumers only"},
+	InboxRetention:       {"inbox_retention_ms", 14 * day, 1 * second, 100 * 365 * day, "milliseconds", "default retention of finished messages; undeclared consumers follow a raise, but not a reduction"},
 	HTTPRetention:        {"http_key_retention_ms", 1 * day, 1 * minute, 365 * day, "milliseconds", "retention of an HTTP Idempotency-Key and its response"},
 	InboxLease:           {"inbox_lease_ms", 1 * minute, 1 * second, 30 * day, "milliseconds", "default duration of a message lease"},
 	InboxLeaseMax:        {"inbox_lease_max_ms", 12 * hour, 1 * second, 30 * day, "milliseconds", "maximum duration of a message lease"},

@@ -225,7 +225,7 @@ func (s *State) loadHead(b []byte) error {
 	s.adoptGenesis(&genesis)
 	s.rises = decodeRises(r)
 	s.replaced = decodeReplaced(r)
-	s.applyExpiryOrder()
+	s.applyExpiryRules()
 	return r.Done()
 }
 

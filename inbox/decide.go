@@ -1,6 +1,10 @@
 package inbox
 
-import "github.com/kvonce/kvonce/internal/state/inboxlimits"
+import (
+	"cmp"
+
+	"github.com/kvonce/kvonce/internal/state/inboxlimits"
+)
 
 // Decision holds the response to a call and the pending state change, which [Inbox.Commit] applies.
 type Decision struct {
@@ -420,7 +424,7 @@ func (x *call) admit(r, next *Record, c *Change, result int) *Problem {
 }
 
 // ensureConsumer creates the consumer with the default retention periods if it does not exist. A
-// consumer in ScopeUser keeps those periods even if the defaults change. A consumer in ScopeHTTP
+// consumer in ScopeUser keeps those periods even if the defaults shrink. A consumer in ScopeHTTP
 // cannot be declared, so it is updated to match the current setting.
 func (x *call) ensureConsumer(c *Change) *Problem {
 	next := Consumer{ConsumerKey: x.ConsumerKey, Spans: x.lim.defaultSpans(x.Scope)}
@@ -446,6 +450,9 @@ func (x *call) conflict(r *Record) Decision {
 
 // writeDeadLetter creates a dead letter, or counts another delivery of an existing one.
 func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) Decision {
+	if x.b.pinning {
+		next.Entity = cmp.Or(x.Entity, r.entityOf(next.Fingerprint), next.Entity)
+	}
 	old, ok := x.b.letters.Get(letterKey{next.Key, next.Fingerprint})
 	if ok {
 		next = x.rejectedAgain(old, &next)
@@ -486,6 +493,7 @@ func (x *call) admitLetter(d *DeadLetter, c *Change) *Problem {
 // correction. From feature level 4 so does a redriven one, which could otherwise be redriven twice.
 func (x *call) rejectedAgain(d, fresh *DeadLetter) DeadLetter {
 	next := *d
+	next.Entity = cmp.Or(fresh.Entity, d.Entity)
 	if d.ReplacedBy != "" || (x.lim.TrackLeases && d.Redrive != "" && fresh.Reason == ReasonConflict) {
 		return next
 	}

@@ -34,6 +34,9 @@ func (b *Inbox) Import(at Moment, lim *Limits, item Item) ImportStatus {
 		consumer = &Consumer{ConsumerKey: key, Spans: lim.defaultSpans(key.Scope)}
 		b.setConsumer(consumer)
 	}
+	if item.Letter != nil {
+		item.Letter = b.withRecordedEntity(item.Letter)
+	}
 	b.Commit(new(item.change(at, consumer.ConsumerKey, b.fence+1)))
 	return Imported
 }

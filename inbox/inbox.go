@@ -12,6 +12,7 @@ type Inbox struct {
 	pauses    cow.Table[pauseMark, pauseMark]
 	stops     cow.Table[Key, *StopRecord]
 	tail      *tail // a pointer keeps the exported type comparable
+	pinning   bool  // see PinEntities
 
 	// These fields describe the finished records that are not in memory.
 	archive      Archive
@@ -23,6 +24,7 @@ type Inbox struct {
 	// The following fields are derived from the tables and the extent.
 	byState        cow.Index[*Record] // ordered by consumer, state and age
 	entityLeases   cow.Index[*Record] // granted messages that have an entity
+	pins           cow.Index[entityPins]
 	expiring       expiryQueues
 	firsts         cow.Index[expiryItem] // first item of each consumer and lane
 	heads          cow.Index[head]       // deadlines of the items in the firsts index, earliest first
@@ -77,6 +79,7 @@ func New() *Inbox {
 		heads:     cow.NewIndex(head.less),
 
 		entityLeases: cow.NewIndex((*Record).leasedBefore),
+		pins:         cow.NewIndex(entityPins.less),
 	}
 }
 
@@ -86,7 +89,7 @@ func (b *Inbox) Copy() *Inbox {
 	c.records, c.entities, c.letters, c.consumers = b.records.Copy(), b.entities.Copy(), b.letters.Copy(), b.consumers.Copy()
 	c.byState, c.expiring, c.firsts, c.heads = b.byState.Copy(), b.expiring.Copy(), b.firsts.Copy(), b.heads.Copy()
 	c.pauses, c.usages, c.extent = b.pauses.Copy(), b.usages.Copy(), b.extent.copy()
-	c.stops, c.entityLeases = b.stops.Copy(), b.entityLeases.Copy()
+	c.stops, c.entityLeases, c.pins = b.stops.Copy(), b.entityLeases.Copy(), b.pins.Copy()
 	c.tail, c.ahead = b.tail.copy(), nil
 	return &c
 }
@@ -220,6 +223,9 @@ func (b *Inbox) indexRecord(r *Record) {
 	if r.leasesEntity() {
 		b.entityLeases.Add(r)
 	}
+	if r.pinsEntity() {
+		b.pinEntity(r.ConsumerKey, r.Entity)
+	}
 	if kind, _ := r.nextExpiry(); kind != 0 {
 		enqueue(b, b.expiring.of(kind), r)
 	}
@@ -244,6 +250,9 @@ func (b *Inbox) unindexRecord(r *Record) {
 	if r.leasesEntity() {
 		b.entityLeases.Remove(r)
 	}
+	if r.pinsEntity() {
+		b.unpinEntity(r.ConsumerKey, r.Entity)
+	}
 	if kind, _ := r.nextExpiry(); kind != 0 {
 		dequeue(b, b.expiring.of(kind), r)
 	}
@@ -255,11 +264,16 @@ func (b *Inbox) removeRecord(k Key) {
 }
 
 func (b *Inbox) setEntity(e *Entity) {
-	old, replaced := b.entities.Set(entityKey{e.ConsumerKey, e.Entity}, e)
+	key := entityKey{e.ConsumerKey, e.Entity}
+	old, replaced := b.entities.Set(key, e)
+	if !replaced {
+		b.accountEntity(e, 1)
+	}
+	if b.isPinned(key) {
+		return
+	}
 	if replaced {
 		dequeue(b, b.expiring.entities, old)
-	} else {
-		b.accountEntity(e, 1)
 	}
 	enqueue(b, b.expiring.entities, e)
 }
@@ -272,6 +286,7 @@ func (b *Inbox) setLetter(d *DeadLetter) {
 
 func (b *Inbox) trackLetter(d *DeadLetter) {
 	b.accountLetter(d, 1)
+	b.pinEntity(d.ConsumerKey, d.Entity)
 	if d.Retried {
 		b.retried++
 	}
@@ -285,6 +300,7 @@ func (b *Inbox) untrackLetter(d *DeadLetter) {
 		return
 	}
 	b.accountLetter(d, -1)
+	b.unpinEntity(d.ConsumerKey, d.Entity)
 	if d.Retried {
 		b.retried--
 	}

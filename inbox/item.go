@@ -56,7 +56,7 @@ func DecodeItem(b []byte) (i Item, _ error) {
 		valid = i.Record.importable()
 	case KindDeadLetter:
 		i.Letter = decodeDeadLetter(in)
-		valid = i.Letter.valid()
+		valid = i.Letter.valid() && i.Letter.Entity == "" // Nodes below feature level 8 cannot decode one.
 	case KindStop:
 		i.Stop = decodeStop(in)
 		valid = i.Stop.Message != ""

@@ -370,6 +370,9 @@ type DeadLetter struct {
 	// Serial is the log index of the latest rejection or retry, which distinguishes it from earlier
 	// ones. It is 0 if that was below feature level 4.
 	Serial uint64
+	// Entity is the message's entity, which does not expire while the dead letter exists. It is empty
+	// if the message has none, or if it is unknown; see [Inbox.PinEntities].
+	Entity string
 }
 
 type letterKey struct {
@@ -386,7 +389,7 @@ func (a letterKey) less(b letterKey) bool {
 
 func (d *DeadLetter) size() uint64 {
 	return Overhead + uint64(len(d.Name)+len(d.Message)+len(d.Fingerprint)+len(d.Original)+len(d.Text)+len(d.Correlation)+
-		len(d.Payload)+len(d.Redriven)+len(d.Redrive)+len(d.ReplacedBy))
+		len(d.Payload)+len(d.Redriven)+len(d.Redrive)+len(d.ReplacedBy)+len(d.Entity))
 }
 
 // Append appends the canonical encoding of the dead letter.
@@ -400,11 +403,14 @@ func (d *DeadLetter) Append(b []byte) []byte {
 	b = canon.AppendBytes(b, d.Payload)
 	b = canon.AppendBytes(canon.AppendBytes(b, d.Redriven), d.Redrive)
 	// Each feature level's fields are omitted unless needed, to keep the encoding of lower levels.
-	if d.Retried || d.hasLevel4Fields() {
+	if d.Retried || d.hasLevel4Fields() || d.Entity != "" {
 		b = canon.AppendBool(b, d.Retried)
 	}
-	if d.hasLevel4Fields() {
+	if d.hasLevel4Fields() || d.Entity != "" {
 		b = canon.AppendBytes(canon.AppendBool(canon.AppendUint(b, d.Serial), d.NeverSent), d.ReplacedBy)
+	}
+	if d.Entity != "" {
+		b = canon.AppendBytes(b, d.Entity)
 	}
 	return b
 }
@@ -426,7 +432,11 @@ func decodeDeadLetter(r *canon.Reader) *DeadLetter {
 	}
 	if r.Len() > 0 {
 		d.Serial, d.NeverSent, d.ReplacedBy = r.Uint(), r.Bool(), string(r.Bytes(MaxFingerprintBytes))
-		requireCanonical(r, d.hasLevel4Fields())
+		requireCanonical(r, d.hasLevel4Fields() || r.Len() > 0)
+	}
+	if r.Len() > 0 {
+		d.Entity = string(r.Bytes(MaxMessageKeyBytes))
+		requireCanonical(r, d.Entity != "")
 	}
 	if d.Reason < ReasonConflict || d.Reason > ReasonResolved {
 		r.Fail(errors.New("dead letter has an unknown reason"))
@@ -435,7 +445,8 @@ func decodeDeadLetter(r *canon.Reader) *DeadLetter {
 }
 
 // Consumer holds a consumer's retention periods. The cluster defaults are copied when the
-// consumer's first message arrives, so changing a default does not affect existing consumers.
+// consumer's first message arrives, so lowering a default does not affect existing consumers. For a
+// raise, see [Inbox.RaiseDefaultRetention].
 type Consumer struct {
 	ConsumerKey
 	Spans

@@ -47,3 +47,18 @@ func (b *Inbox) SetHTTPRetention(retention uint64) {
 		b.setConsumer(&Consumer{ConsumerKey: k, Spans: spans})
 	}
 }
+
+// RaiseDefaultRetention lengthens the periods of each undeclared consumer in ScopeUser that has a
+// shorter retention. Its cost depends on the number of consumers, not on the number of keys.
+func (b *Inbox) RaiseDefaultRetention(retention uint64) {
+	var shorter []ConsumerKey
+	b.Consumers(ConsumerKey{Scope: ScopeUser}, func(c *Consumer) bool {
+		if !c.Declared && c.Retention < retention {
+			shorter = append(shorter, c.ConsumerKey)
+		}
+		return true
+	})
+	for _, k := range shorter {
+		b.setConsumer(&Consumer{ConsumerKey: k, Spans: Spans{}.withDefaults(retention)})
+	}
+}

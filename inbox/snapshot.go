@@ -190,10 +190,13 @@ func (b *Inbox) loadEntity(e *Entity) error {
 	if e.Entity == "" {
 		return fmt.Errorf("an entity of consumer %q has no name", e.Name)
 	}
-	if !b.entities.Push(entityKey{e.ConsumerKey, e.Entity}, e) {
+	key := entityKey{e.ConsumerKey, e.Entity}
+	if !b.entities.Push(key, e) {
 		return fmt.Errorf("entity %q of consumer %q is duplicated or out of order", e.Entity, e.Name)
 	}
-	enqueue(b, b.expiring.entities, e)
+	if !b.isPinned(key) {
+		enqueue(b, b.expiring.entities, e)
+	}
 	b.accountEntity(e, 1)
 	return nil
 }
@@ -202,7 +205,7 @@ func (b *Inbox) loadLetter(d *DeadLetter) error {
 	if err := b.bindConsumer(&d.ConsumerKey, d.RedrivenAt); err != nil {
 		return err
 	}
-	if !d.valid() {
+	if !d.valid() || (d.Entity != "" && !b.pinning) {
 		return fmt.Errorf("dead letter %q of consumer %q is invalid", d.Message, d.Name)
 	}
 	if !b.letters.Push(letterKey{d.Key, d.Fingerprint}, d) {

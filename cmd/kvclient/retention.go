@@ -72,7 +72,7 @@ func settingChanges(ctx context.Context, c *client.Client, requested map[string]
 			list = append(list, retentionChange{name, durationSetting(ctx, c, name), to, loss})
 		}
 	}
-	add(defaultRetentionSetting, "") // Existing consumers keep their retention.
+	add(defaultRetentionSetting, "") // A reduction does not affect existing consumers.
 	add(httpRetentionSetting, "older idempotency keys are forgotten permanently, so their retries take effect again")
 	return list
 }

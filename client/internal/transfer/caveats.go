@@ -45,7 +45,7 @@ func (c *caveats) warn(f func(string)) {
 	warn(c.reopened, "the file adds %d dead letters to messages that the inbox already has; "+
 		"if an operator had discarded them, discard them again")
 	warn(c.pins, "the SQL inbox retained %d entities forever, because they had dead letters; "+
-		"a cluster does not, so replay those within the entity retention")
+		"an import cannot link them to their dead letters, so replay those within the entity retention")
 	warn(c.payloads, "a SQL inbox omits the payloads of %d dead letters; keep the export unless the broker has them")
 	warn(c.responses, "a SQL inbox keeps the results of %d messages, including any stored HTTP responses; "+
 		"it omits only the key-value responses of their cluster transactions")

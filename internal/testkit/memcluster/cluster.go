@@ -91,11 +91,15 @@ func (c *Cluster) records() (list []fsm.Node) {
 	return list
 }
 
-// WaitRecords waits until every node knows the address of every other node.
+// WaitRecords waits until every node knows the address of every other node, and has applied the rise
+// of the feature level that follows those records.
 func (c *Cluster) WaitRecords() {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
 		for _, m := range c.Nodes {
+			if m.View().Level() < fsm.FeatureLevel {
+				return false
+			}
 			for _, o := range c.Nodes {
 				if _, ok := m.View().Node(o.ID); !ok {
 					return false

@@ -13,6 +13,7 @@ import (
 
 func TestCommandOfALaterFeatureLevelIsRefused(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
+		c.WaitRecords()
 		s := c.Leader().Service
 		require.NoError(t, s.CheckLevel(fsm.FeatureLevel))
 

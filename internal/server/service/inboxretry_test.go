@@ -56,6 +56,7 @@ func TestInboxStatsRequireAccessToAllConsumers(t *testing.T) {
 
 func TestReleasedMessageKeepsItsFailure(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
+		c.WaitRecords()
 		worker := inboxUser{t, c.Leader(), "writer"}
 		grant := worker.result(beginMail)
 		require.EqualValues(t, fsm.FeatureLevel, grant.GetFeatureLevel())

@@ -32,6 +32,8 @@
 //     to be gone.
 //   - Transport, candidates: a quorum elects no leader, because a node that has missed a promotion
 //     denies its vote to the new voter, which has the longest log.
+//   - Transport, non-voters: a quorum elects no leader, because it needs the vote of a removed node
+//     or non-voter that alone has the last entry. That node denies its vote, and cannot campaign.
 //   - VoteStore (#661): after a power failure, a node with a full log votes for a node with an
 //     empty log, because a vote's term and candidate are written separately.
 //   - CheckedLog, CheckedStable, VerifyBolt: the stores have no checksums, so an entry with a

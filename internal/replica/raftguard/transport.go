@@ -161,6 +161,9 @@ func (t *Transport) AppendEntries(
 		return ErrDeposed
 	}
 	limitEntries(req)
+	if err := t.awaitCommitForNonVoter(id, req); err != nil {
+		return err
+	}
 	sent := time.Now()
 	clamped := clampCommitIndex(req, t.stored())
 	if err := t.Inner.AppendEntries(id, target, clamped, resp); err != nil {

@@ -87,6 +87,8 @@ spec:
             - --tls-key=/tls/kvonce.key
             - --tls-ca=/tls/ca.crt
             - --require-tls
+            # A new cluster starts with authentication enabled. An existing cluster ignores this flag.
+            - --initial-auth
             # Quotas for 2 GiB of memory and 10 GiB of disk per node, without backups.
             # They apply to a new cluster. To grow, see docs/operations/capacity.md.
             - --setting=key_space_bytes=402653184 # 384 MiB

@@ -20,6 +20,10 @@ tls-key: /etc/kvonce/n1.key
 tls-ca: /etc/kvonce/ca.crt
 require-tls: true
 
+# A new cluster starts with authentication enabled; 'kvnode admin token' issues the first token.
+# An existing cluster ignores this option.
+initial-auth: true
+
 # For a continuous backup, set these on every node, and put the credentials into kvnode.env.
 # A directory also needs a change to the service; see docs/operations/backup.md.
 # backup-to: s3://BUCKET/PREFIX

@@ -161,7 +161,7 @@ func adminBackupOff(ctx context.Context, c adminClient) ([]field, error) {
 
 // adminToken creates a new administrator token without requiring an existing one.
 func adminToken(ctx context.Context, c adminClient) ([]field, error) {
-	const user = "root"
+	const user = kvoncev1.RootUser
 	token, hash := client.NewToken()
 	_, err := c.AddAdministrator(ctx, &kvoncev1.AddAdministratorRequest{User: user, TokenHash: hash})
 	return []field{{"user", user}, {"token", token}}, err

@@ -290,6 +290,7 @@ func TestKubernetesPodConfigsAreValid(t *testing.T) {
 				args = append(args, pod.Replace(a))
 			}
 			require.Contains(t, args, "--require-tls")
+			require.Contains(t, args, "--initial-auth")
 			requireValidConfig(t, o.Spec.Template.Spec.Containers[0].environment(pod), args...)
 		}
 	}

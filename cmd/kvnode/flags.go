@@ -41,10 +41,11 @@ type nodeOptions struct {
 	file       string
 }
 
-// identityFlags are the flags that identify an individual node. kvnode local sets them itself.
+// identityFlags are the flags that identify an individual node or found its cluster. kvnode local
+// manages them itself.
 var identityFlags = []string{
 	"id", "data-dir", "listen-client", "listen-raft", "listen-http", "advertise-client", "advertise-raft", "advertise-http",
-	"initial-cluster", "join", "parent-pipe", "config",
+	"initial-cluster", initialAuthFlag, "join", "parent-pipe", "config",
 }
 
 func newFlagSet(name string) *pflag.FlagSet {
@@ -64,6 +65,8 @@ func (o *nodeOptions) flags() *pflag.FlagSet {
 	fs.BoolVar(&o.config.Join, "join", false, "on first start, wait to be added to a cluster with 'kvclient member add'")
 	fs.StringSliceVar(&o.cluster, "initial-cluster", nil,
 		"Raft addresses of all nodes of a new cluster, including this one, as a comma-separated `list` of id=host:port")
+	fs.BoolVar(&c.InitialAuth, initialAuthFlag, false, "start a new cluster with authentication enabled; "+
+		"'kvnode admin token' issues the first token; an existing cluster ignores this flag; set on all nodes")
 	fs.BoolVar(&c.AllowNewCluster, "allow-new-cluster", false, "on first start, create an empty cluster even if --backup-to "+
 		"holds a backup of one with the same name, whose messages can then run again; this flag is not saved for later starts")
 	fs.StringSliceVar(&o.settings, "setting", nil, "cluster setting as `name=value`; repeatable; ignored once the cluster has that setting")

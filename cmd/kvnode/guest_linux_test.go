@@ -38,7 +38,7 @@ func TestHostsInAGuest(t *testing.T) {
 }
 
 var blocksForGuest = map[string][]string{
-	installPage: {"install-certificates", "install-node", "install-start", "install-connect", "install-auth",
+	installPage: {"install-certificates", "install-node", "install-start", "install-token", "install-connect",
 		"install-application", "install-capacity", "install-verify", "install-result"},
 	backupPage:                   {"backup-user", "backup-directory", "backup-enable"},
 	containersPage:               {"docker-build", "docker-compose"},

@@ -100,7 +100,7 @@ Usage:
   kvnode admin state [flags]        show log and snapshot indexes, the state digest and the clock
   kvnode admin snapshot [flags]     take a Raft snapshot (not a backup) and compact the log
   kvnode admin clear-alarm [flags]  clear the digest alarm and resume sending snapshots
-  kvnode admin token [flags]        issue a new token for root, to recover administrator access
+  kvnode admin token [flags]        issue a token for root: the first one, or to replace a lost one
   kvnode admin profile NAME [flags] print a Go profile: cpu (10 s), heap, allocs or goroutines
 
 For the continuous backup:

@@ -56,6 +56,10 @@ func TestInstallGuideShowsTheShippedConfiguration(t *testing.T) {
 	require.Equal(t, file, page)
 }
 
+const requireNoAnonymousRoot = `
+if KVCLIENT_TOKEN_FILE= kvclient auth enable; then exit 1; fi
+`
+
 const requireSecure = `
 kvclient --token-file shop.token get orders/check
 if kvclient --token-file shop.token put greeting olá; then exit 1; fi
@@ -69,14 +73,13 @@ func installScript(t *testing.T, dir string) string {
 	script += onHosts(dir, "cp ../kvonce-certs/{ca.crt,n1.crt,n1.key} .\n"+
 		appendTo("etc/kvnode.yaml", shipped(t, "kvnode.yaml"))+appendTo("etc/kvnode.env", shipped(t, "kvnode.env"))+
 		step("install-node")+step("install-start"))
-	// The operator repeats the status check until the cluster is ready.
+	// The operator repeats these steps until the cluster is ready.
+	onFirstHost := strings.NewReplacer("/etc/kvonce", filepath.Join(dir, "n1", "etc"))
+	script += "issue() {\n" + onFirstHost.Replace(step("install-token")) + "}\nawait issue\n"
+	script += `[ "$(stat -c %a root.token)" = 600 ]` + "\n"
 	script += "connect() {\n" + step("install-connect") + "}\nawait connect\n"
 	script += "await prints '^require_tls[ =]+1' kvclient settings\n"
-	// Repeating the authentication step, in the same shell or a new one, must leave the root token
-	// intact.
-	auth := step("install-auth")
-	script += auth + "cp root.token first.token\n" + auth + "unset KVCLIENT_TOKEN_FILE\n" + auth
-	script += "cmp root.token first.token\n" + step("install-application")
+	script += requireNoAnonymousRoot + step("install-application")
 	script += onHosts(dir, "sed -i '/^initial-cluster:/,+3d' etc/kvnode.yaml\n") + step("install-capacity")
 	script += appendTo("expected", step("install-result"))
 	return script + "check() {\n" + step("install-verify") + "}\ncheck | diff expected -\n" + requireSecure

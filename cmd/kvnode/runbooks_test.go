@@ -28,9 +28,8 @@ func TestKubernetesRunbooks(t *testing.T) {
 	clustertest.Exclusive(t)
 	o := &operator{statefulSet: newStatefulSet(t), count: 4}
 	o.turnOnBackup()
+	o.issueRootToken()
 	o.exec(0, "kvclient put k first")
-	o.clientEnv = []string{"KVCLIENT_TOKEN=" + o.exec(0, "kvnode admin token")}
-	o.exec(0, "kvclient auth enable")
 	o.follow("kubernetes-capacity", "kubernetes-add", "kubernetes-replace")
 	o.requireCluster(4, "first")
 
@@ -84,6 +83,19 @@ func (o *operator) turnOnBackup() {
 	}
 	o.apply()
 	o.run(commands[len(commands)-1])
+}
+
+// issueRootToken checks that the new cluster denies anonymous callers, and then gives the pods'
+// kvclient the output of the documented command.
+func (o *operator) issueRootToken() {
+	o.exec(0, "kvnode admin ready")
+	out, err := o.command(0, o.node, "kvclient", "auth", "enable").CombinedOutput()
+	require.Error(o.t, err, "%s", out)
+	require.Contains(o.t, string(out), "UNAUTHENTICATED")
+
+	step := doctest.Commands(o.t, containersPage, "kubernetes-token")[0]
+	command := regexp.MustCompile(`kubectl exec kvonce-0 -- ([^)]+)`).FindStringSubmatch(step)[1]
+	o.clientEnv = []string{"KVCLIENT_TOKEN=" + o.exec(0, command)}
 }
 
 const documentedLocation = "s3://BUCKET/PREFIX"

@@ -25,6 +25,13 @@ const (
 	holdFile = "hold.yaml"
 )
 
+// initialAuthFlag is saved in initialAuthFile, because a founder that restarts with its saved
+// --initial-cluster would otherwise found an open cluster.
+const (
+	initialAuthFlag = "initial-auth"
+	initialAuthFile = "initial-auth.yaml"
+)
+
 // networkFlags specify the node's cluster, addresses and TLS.
 var networkFlags = []string{"cluster-name", "initial-cluster", "join", "listen-client", "listen-raft", "listen-http",
 	"advertise-client", "advertise-raft", "advertise-http", "tls-cert", "tls-key", "tls-ca", "require-tls"}
@@ -52,7 +59,7 @@ func (o *nodeOptions) loadSavedFlags(flags *pflag.FlagSet) error {
 		err = cli.FillFile(written, o.file)
 	}
 	if err == nil && !slices.ContainsFunc(networkFlags, written.Changed) {
-		err = errors.Join(o.fillSaved(flags, flagsFile), o.fillSaved(flags, backupFile))
+		err = errors.Join(o.fillSaved(flags, flagsFile), o.fillSaved(flags, backupFile), o.fillSaved(flags, initialAuthFile))
 	}
 	if err == nil {
 		err = o.fillSaved(flags, holdFile)
@@ -86,6 +93,7 @@ func (o *nodeOptions) saveFlags(flags *pflag.FlagSet) error {
 	}
 	return errors.Join(o.writeSaved(flags, flagsFile, savedFlags...),
 		o.saveIf(o.config.HoldLevel != 0, flags, holdFile, holdFlag),
+		o.saveIf(o.config.InitialAuth, flags, initialAuthFile, initialAuthFlag),
 		o.saveIf(slices.ContainsFunc(continuousBackupFlags, flags.Changed), flags, backupFile, continuousBackupFlags...))
 }
 

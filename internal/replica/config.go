@@ -33,6 +33,8 @@ type Config struct {
 	Remotes   Remotes
 	// Genesis is the initial state of a new cluster, without its incarnation.
 	Genesis fsm.Genesis
+	// InitialAuth is true if a cluster that this node founds starts with authentication enabled.
+	InitialAuth bool
 	// Confirmed tracks which committed entries the other nodes are known to have on disk.
 	Confirmed *Confirmations
 	// Directories is optional. The replica keeps it up to date with the node records in the

@@ -44,7 +44,8 @@ type leadership struct {
 	// records returns the node records learned from handshakes, including this node's own.
 	records func() []fsm.Node
 	// genesis is the initial state of a new cluster, without its incarnation.
-	genesis fsm.Genesis
+	genesis     fsm.Genesis
+	initialAuth bool // see Config.InitialAuth
 	// correctAddresses updates the addresses of members that have moved.
 	correctAddresses func(context.Context)
 	pace             func(context.Context) // see pacer

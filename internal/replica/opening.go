@@ -49,6 +49,9 @@ func (l *leadership) commitJump(ctx context.Context) error {
 // commitMinLevel raises a new cluster, or the data of an older release, to fsm.MinServingLevel.
 // Unlike a later rise, it need not wait for absent members: the handshake rejects any peer that
 // lacks this level, so no such peer can receive the entry.
+//
+// In a new cluster, the same entry enables authentication, so that no crash can separate the two.
+// The genesis entry cannot do that, because it is applied at level 1, which has no users.
 func (l *leadership) commitMinLevel(ctx context.Context) error {
 	view := l.machine.View()
 	if view.CanServe() {
@@ -59,7 +62,17 @@ func (l *leadership) commitMinLevel(ctx context.Context) error {
 	if item := l.settingsForRise(view, fsm.MinServingLevel); item != nil {
 		entry.Items = []fsm.Item{*item}
 	}
-	return l.commit(ctx, entry)
+	enablesAuth := l.initialAuth && !founded(view)
+	if enablesAuth {
+		entry.Items = append(entry.Items, initialAuthItem())
+	}
+	if err := l.commit(ctx, entry); err != nil {
+		return err
+	}
+	if enablesAuth {
+		l.log.Info("authentication is enabled; run 'kvnode admin token' on any node to get the first token")
+	}
+	return nil
 }
 
 // commit waits until an entry is applied. Cluster time stays paused until the gate opens.

@@ -1,8 +1,14 @@
 package kvoncev1
 
+// The names of the first administrator, and of the role that [NewAdministrator] creates.
+const (
+	RootUser          = "root"
+	AdministratorRole = "administrator"
+)
+
 // NewAdministrator returns the changes that create an administrator with the given token hash.
 func NewAdministrator(user string, tokenHash []byte) []*AccessChange {
-	const role = "administrator"
+	const role = AdministratorRole
 	return []*AccessChange{
 		{Kind: &AccessChange_SetRole{SetRole: &Role{Name: role, Grants: []*Grant{{Right: Grant_ADMINISTER}}}}},
 		{Kind: &AccessChange_SetUser{SetUser: &User{Name: user, Roles: []string{role}}}},

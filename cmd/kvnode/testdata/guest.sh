@@ -48,8 +48,10 @@ install_cluster() {
 	install_node n1 released
 	install_node n2 released
 	install_node n3 current
+	on n3 'grep -qx "initial-auth: true" /etc/kvonce/kvnode.yaml'
+	await . "$manual/install-token"
 	await . "$manual/install-connect"
-	. "$manual/install-auth"
+	kvclient auth enable # If a node of the last release was the first leader, the cluster is open.
 	export -p | grep KVCLIENT_ >client.env
 	. "$manual/install-application"
 	for host in "${hosts[@]}"; do

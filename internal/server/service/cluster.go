@@ -78,10 +78,10 @@ func restricted(s *kvoncev1.StatusResponse) *kvoncev1.StatusResponse {
 
 var errNotReady = status.Error(codes.Unavailable, replica.ErrNotReady.Error())
 
-// loadedReplica returns the replica once the replica is initialized and has replayed the log
+// loadedReplica returns the replica once the cluster is founded and the replica has replayed the log
 // entries that were written before this node joined. Until then it returns nil.
 func (s *Service) loadedReplica() *replica.Replica {
-	if q := s.started.Load(); q != nil && q.replica.View().Born() && q.replica.HasJoined() {
+	if q := s.started.Load(); q != nil && q.replica.Founded() && q.replica.HasJoined() {
 		return q.replica
 	}
 	return nil

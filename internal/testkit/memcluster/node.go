@@ -20,20 +20,21 @@ import (
 
 // Node is one node of a cluster. Its disk survives a crash of its replica, as a real disk does.
 type Node struct {
-	ID        string
-	Net       *raft.InmemTransport
-	Disk      *raft.InmemStore
-	Snapshots raft.SnapshotStore
-	Tuning    replica.Tuning
-	Ahead     atomic.Int64  // clock skew in nanoseconds
-	Slow      time.Duration // latency of each log write
-	Stall     atomic.Int64  // like Slow, in nanoseconds, but may change while the node runs
-	Lookups   atomic.Int64  // number of log entries read
-	Reading   atomic.Bool   // Makes this node behave as if it still had unread messages from peers that have exited.
-	Audit     *audit.Log    // nil disables auditing
-	Joins     bool          // see replica.Config
-	ShipsLog  bool          // see replica.Config
-	Unheard   atomic.Bool   // Simulates that no leader has received this node's record yet.
+	ID          string
+	Net         *raft.InmemTransport
+	Disk        *raft.InmemStore
+	Snapshots   raft.SnapshotStore
+	Tuning      replica.Tuning
+	Ahead       atomic.Int64  // clock skew in nanoseconds
+	Slow        time.Duration // latency of each log write
+	Stall       atomic.Int64  // like Slow, in nanoseconds, but may change while the node runs
+	Lookups     atomic.Int64  // number of log entries read
+	Reading     atomic.Bool   // Makes this node behave as if it still had unread messages from peers that have exited.
+	Audit       *audit.Log    // nil disables auditing
+	Joins       bool          // see replica.Config
+	ShipsLog    bool          // see replica.Config
+	Unheard     atomic.Bool   // Simulates that no leader has received this node's record yet.
+	InitialAuth bool          // see replica.Config
 	// BeforeRead, if set, is called before a log entry is read. Its error fails the read.
 	BeforeRead atomic.Pointer[func(index uint64) error]
 	// Replica is nil while the node is down.
@@ -77,6 +78,7 @@ func (c *Cluster) open(m *Node) {
 		Genesis: fsm.Genesis{ClusterName: "test", Settings: settings},
 		Joins:   m.Joins, Remotes: others, Confirmed: &replica.Confirmations{},
 		ShipsLog:     m.ShipsLog,
+		InitialAuth:  m.InitialAuth,
 		PrepareLevel: func(uint64) error { return nil },
 		Now:          func() time.Time { return time.Now().Add(time.Duration(m.Ahead.Load())) },
 		Log:          m.logger(), Fatal: func(err error) { m.Fatal <- err },

@@ -38,6 +38,8 @@ type machine struct {
 	mutationBytes int
 	watches       *watch.Hub // nil when the log is replayed offline
 	view          atomic.Pointer[fsm.State]
+	// advancedAt is when the view last moved to another entry. It is set before the view.
+	advancedAt atomic.Pointer[time.Time]
 	// digests holds the state digest after each recent entry.
 	digests digests
 	// restores counts the snapshots that have replaced the state.
@@ -81,8 +83,15 @@ func newMachine(log *slog.Logger, prepareLevel func(uint64) error, fatal func(er
 // View returns the immutable state after the last applied batch.
 func (m *machine) View() *fsm.State { return m.view.Load() }
 
+// SinceLastEntry returns how long ago this node applied its newest entry, on the monotonic clock.
+// At least that much time has passed since the cluster time of any view that the caller already has.
+func (r *Replica) SinceLastEntry() time.Duration { return time.Since(*r.machine.advancedAt.Load()) }
+
 func (m *machine) publish() {
 	view := m.state.Copy()
+	if old := m.View(); old == nil || old.Index() != view.Index() {
+		m.advancedAt.Store(new(time.Now()))
+	}
 	if m.archiver != nil {
 		defer m.archiver.observe(view)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/protection"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/internal/state/canon"
@@ -39,10 +40,27 @@ func claimFrom(m *kvoncev1.Caller) access.Claim {
 	return access.Claim{Token: access.Hash(m.GetTokenHash()), Name: m.GetName(), Local: m.GetLocal(), Address: m.GetAddress()}
 }
 
-// authorize checks the caller's credentials and permissions against the access rules in the given
-// state.
-func authorize(view *fsm.State, claim access.Claim, needs ...access.Need) error {
-	return authorizeAt(view.Access(), view.Time(), claim, needs...)
+// authorize checks the caller's credentials and permissions against the access rules in one of the
+// replica's states.
+func authorize(r *replica.Replica, view *fsm.State, claim access.Claim, needs ...access.Need) error {
+	rules := view.Access()
+	return authorizeAt(rules, tokenTime(r, rules, view.Time()), claim, needs...)
+}
+
+// tokenTime returns the time against which tokens expire. Cluster time advances only with log
+// entries, so it lags in a quiet cluster and stops without a quorum. Adding the local time since the
+// last entry keeps it a lower bound of the real time, so no token expires early.
+func tokenTime(r *replica.Replica, rules *access.Rules, clusterTime uint64) uint64 {
+	if _, anyExpires := rules.Due(); !anyExpires {
+		return clusterTime
+	}
+	return clusterTime + uint64(r.SinceLastEntry().Milliseconds())
+}
+
+// permits reports whether a caller has the permissions in the given state. It only shapes the
+// handling of a request, which must also pass authorize.
+func permits(view *fsm.State, claim access.Claim, needs ...access.Need) bool {
+	return authorizeAt(view.Access(), view.Time(), claim, needs...) == nil
 }
 
 func authorizeAt(rules *access.Rules, now uint64, claim access.Claim, needs ...access.Need) error {
@@ -91,16 +109,21 @@ func (s *Service) authorizeCluster(ctx context.Context, permission access.Right)
 // authorizeCaller is like authorize, but works on any node and before its state is loaded.
 func (s *Service) authorizeCaller(ctx context.Context, needs ...access.Need) error {
 	claim := transport.ClaimOf(ctx)
-	check := func() error {
-		p := s.policy()
-		return authorizeAt(p.Rules, p.Time, claim, needs...)
-	}
-	err := check()
+	err := s.checkPolicy(claim, needs)
 	if q := s.started.Load(); q != nil && unknownToken(claim, err) {
 		q.catchUp(ctx)
-		return check()
+		return s.checkPolicy(claim, needs)
 	}
 	return err
+}
+
+func (s *Service) checkPolicy(claim access.Claim, needs []access.Need) error {
+	p := s.policy()
+	now := p.Time
+	if q := s.started.Load(); q != nil {
+		now = tokenTime(q.replica, p.Rules, p.Time)
+	}
+	return authorizeAt(p.Rules, now, claim, needs...)
 }
 
 // policy returns the access policy of the current state, or the persisted policy if it is newer.
@@ -140,9 +163,9 @@ func (q *requestHandler) reauthorization(claim access.Claim, command []byte) fun
 		}
 		c, err := fsm.DecodeCommand(command)
 		if err != nil { // The state machine rejects such a command, so it needs no permission.
-			return authorize(view, claim)
+			return authorize(q.replica, view, claim)
 		}
-		return authorize(view, claim, needsOf(&c)...)
+		return authorize(q.replica, view, claim, needsOf(&c)...)
 	}
 }
 
@@ -151,7 +174,7 @@ func (q *requestHandler) admitClient(claim access.Claim) error {
 	if err := q.replica.Leads(); err != nil {
 		return err
 	}
-	return authorize(q.replica.View(), claim)
+	return authorize(q.replica, q.replica.View(), claim)
 }
 
 // needsOf returns the permissions that a command requires.

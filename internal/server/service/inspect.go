@@ -25,7 +25,7 @@ func inspectionResponse(view *fsm.State, claim access.Claim, m *kvoncev1.Read) *
 
 // keyGrants returns the grants that let an authenticated caller read keys, sorted by name.
 func keyGrants(view *fsm.State, claim access.Claim) (grants []access.Grant) {
-	if authorize(view, claim, needOfRange(access.Read, nil, nil)) == nil {
+	if permits(view, claim, needOfRange(access.Read, nil, nil)) {
 		return []access.Grant{{Beginning: true}}
 	}
 	user, _ := view.Access().Who(claim, view.Time())

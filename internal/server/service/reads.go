@@ -37,7 +37,7 @@ func (q *requestHandler) read(claim access.Claim, m *kvoncev1.Read, reply func(*
 			err = replica.ErrNotReady
 		}
 		if err == nil {
-			err = authorize(view, claim, needOfRead(m))
+			err = authorize(q.replica, view, claim, needOfRead(m))
 		}
 		if err != nil {
 			reply(q.rejection(err))
@@ -67,7 +67,7 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 	if !view.CanServe() {
 		return replica.ErrNotReady
 	}
-	if err := authorize(view, claim, needOfRead(m)); err != nil {
+	if err := authorize(q.replica, view, claim, needOfRead(m)); err != nil {
 		return err
 	}
 	q.respondToRead(view, claim, m, func(out *kvoncev1.Response) {

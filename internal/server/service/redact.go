@@ -19,7 +19,7 @@ func (q *requestHandler) withholdOps(claim access.Claim, r *fsm.Result, out *kvo
 	if !view.Access().Enabled {
 		return
 	}
-	if a, err := r.Answer(); err != nil || authorize(view, claim, needsToSee(a)...) != nil {
+	if a, err := r.Answer(); err != nil || !permits(view, claim, needsToSee(a)...) {
 		out.Ops = nil
 	}
 }

@@ -67,7 +67,7 @@ func (q *requestHandler) reserveResult(
 	}
 	view := q.replica.View()
 	// Only a known user can make the node scan ranges.
-	size := expectedResult(view, m, func() bool { return authorize(view, c.Claim) == nil })
+	size := expectedResult(view, m, func() bool { return permits(view, c.Claim) })
 	if size <= smallResultBytes {
 		return reply, nil
 	}

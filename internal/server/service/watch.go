@@ -112,7 +112,7 @@ func (w *watchStream) open(ctx context.Context) (watcher *watch.Watcher, listing
 		err = replica.ErrNotReady
 	}
 	if err == nil {
-		err = authorize(view, w.claim, w.need)
+		err = authorize(w.replica, view, w.claim, w.need)
 	}
 	if err == nil {
 		err = validateWatch(r, view)
@@ -168,7 +168,9 @@ func (w *watchStream) deliver(frame *kvoncev1.WatchResponse) error {
 	return err
 }
 
-func (w *watchStream) authorized() error { return authorize(w.replica.View(), w.claim, w.need) }
+func (w *watchStream) authorized() error {
+	return authorize(w.replica, w.replica.View(), w.claim, w.need)
+}
 
 // follow sends changes as they happen, and a heartbeat when there are none.
 func (w *watchStream) follow(ctx context.Context, watcher *watch.Watcher) error {

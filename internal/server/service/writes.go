@@ -108,7 +108,7 @@ func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 		return err
 	}
 	if view.Access().Enabled {
-		if err := authorize(view, claim, needsOf(c)...); err != nil {
+		if err := authorize(q.replica, view, claim, needsOf(c)...); err != nil {
 			return err
 		}
 	}

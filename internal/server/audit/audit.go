@@ -44,7 +44,9 @@ type Event struct {
 	User string `json:"user"`
 	// Address is the caller's network address.
 	Address string `json:"address"`
-	Action  string `json:"action"`
+	// ClientID is the registered client that sent a write, or 0.
+	ClientID uint64 `json:"client_id,omitempty"`
+	Action   string `json:"action"`
 	// About names the objects that the action applies to. See docs/operations/security.md for the
 	// objects of each action.
 	About []string `json:"about,omitempty"`
@@ -53,10 +55,20 @@ type Event struct {
 	Code    string `json:"code,omitempty"`
 	// Status is the resulting status of an inbox message.
 	Status string `json:"status,omitempty"`
+	// Changes lists the operations that changed keys, in order. Revision is the revision of the key
+	// space after them.
+	Changes  []Change `json:"changes,omitempty"`
+	Revision uint64   `json:"revision,omitempty"`
 	// Replayed reports that the caller received a stored response.
 	Replayed bool `json:"replayed,omitempty"`
 	// Count is the number of dropped events that a summary line represents.
 	Count uint64 `json:"count,omitempty"`
+}
+
+// Change describes one operation that changed a key or a range of keys.
+type Change struct {
+	Kind string `json:"kind"`
+	Key  string `json:"key"`
 }
 
 // Options configures a Log.

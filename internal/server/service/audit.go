@@ -22,18 +22,20 @@ import (
 
 // audited wraps the reply function so that the request is also recorded in the audit log, provided
 // that this node decides the request's outcome.
-func (q *requestHandler) audited(claim access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
+func (q *requestHandler) audited(
+	c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response),
+) func(*kvoncev1.Response) {
 	if q.audit == nil {
 		return reply
 	}
-	caller := q.callerEvent(claim) // Look up the user first, because the request may delete that user.
+	caller := q.callerEvent(c.Claim) // Look up the user first, because the request may delete that user.
 	return func(out *kvoncev1.Response) {
 		for i, e := range q.auditEvents(r, out) {
-			out := out
-			if batch := out.GetBatch(); i < len(batch) {
-				out = batch[i].Single(out)
-			}
+			out := responseAt(out, i)
 			e.User, e.Address = caller.User, caller.Address
+			if r.GetWrite() != nil && decided(out) {
+				e.ClientID = c.ClientID
+			}
 			e.Outcome, e.Code, e.Replayed = out.GetOutcome().String(), out.GetCode().String(), out.GetReplayed()
 			if s := out.GetCommand().GetInbox().GetStatus(); s != 0 {
 				e.Status = s.String()
@@ -42,6 +44,22 @@ func (q *requestHandler) audited(claim access.Claim, r *kvoncev1.Request, reply 
 		}
 		reply(out)
 	}
+}
+
+// responseAt returns the response to message i of a batch. Any other response covers all the events
+// of its request.
+func responseAt(out *kvoncev1.Response, i int) *kvoncev1.Response {
+	if batch := out.GetBatch(); i < len(batch) {
+		return batch[i].Single(out)
+	}
+	return out
+}
+
+// decided reports whether the state machine ran a write. Only that proves that the caller knows the
+// secret of the client whose ID it sent.
+func decided(out *kvoncev1.Response) bool {
+	outcome := out.GetOutcome()
+	return out.GetIndex() != 0 && (outcome == kvoncev1.Outcome_APPLIED || outcome == kvoncev1.Outcome_NOT_APPLIED)
 }
 
 // callerEvent returns an audit event with the caller's user name and address.
@@ -83,7 +101,7 @@ func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response
 		if denied && c.Kind == fsm.ProcessBatch { // One request must not flood the log.
 			return []audit.Event{{Action: "batch", About: []string{quoteIfNeeded(callAt(&c, 0).Inbox.Name)}}}
 		}
-		return eventsOf(&c)
+		return eventsOf(&c, out)
 	case r.GetRead().GetClient() != nil:
 		return []audit.Event{{Action: "clients show", About: []string{fmt.Sprint(r.GetRead().GetClient().GetId())}}}
 	case r.GetRead().GetLocks() != nil:
@@ -95,7 +113,7 @@ func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response
 }
 
 // eventsOf returns the audit events for a command. Actions are named after the kvclient commands.
-func eventsOf(c *fsm.Command) (list []audit.Event) {
+func eventsOf(c *fsm.Command, out *kvoncev1.Response) (list []audit.Event) {
 	switch {
 	case c.Kind == fsm.SetSettings:
 		e := audit.Event{Action: "settings set"}
@@ -114,13 +132,13 @@ func eventsOf(c *fsm.Command) (list []audit.Event) {
 		return []audit.Event{{Action: "clock reset-mark"}}
 	case c.Kind == fsm.ProcessBatch:
 		for i := range c.Calls {
-			list = append(list, eventOfCall(callAt(c, i)))
+			list = append(list, eventOfMessage(callAt(c, i), responseAt(out, i)))
 		}
 		return list
 	case c.Inbox != nil:
-		return []audit.Event{eventOfCall(c)}
+		return []audit.Event{eventOfMessage(c, out)}
 	}
-	return []audit.Event{{Action: "write", About: namesIn(needsOf(c))}}
+	return eventsOfWrite(c, out)
 }
 
 func eventOfAccess(c *access.Change) audit.Event {

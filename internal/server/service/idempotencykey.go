@@ -46,7 +46,8 @@ func (q *requestHandler) process(ctx context.Context, r *kvoncev1.ProcessKeyedRe
 	auditRequest := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}}
 	return await(ctx, func(reply func(*kvoncev1.Response)) {
 		claim := claimFrom(r.GetCaller())
-		reply, err := q.takeShare(claim, auditRequest, q.traced("write", &r.Trace, q.timed("write", q.audited(claim, auditRequest, reply))))
+		reply = q.audited(transport.Caller{Claim: claim}, auditRequest, reply)
+		reply, err := q.takeShare(claim, auditRequest, q.traced("write", &r.Trace, q.timed("write", reply)))
 		if err != nil {
 			reply(q.rejection(err))
 			return

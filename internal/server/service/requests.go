@@ -64,7 +64,7 @@ func (s *Service) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvonce
 // Do starts handling one request. It calls the reply function exactly once.
 func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	method := methodOf(r)
-	reply = q.traced(method, &r.Trace, q.timed(method, q.audited(c.Claim, r, reply)))
+	reply = q.traced(method, &r.Trace, q.timed(method, q.audited(c, r, reply)))
 	reply, err := q.takeShare(c.Claim, r, reply)
 	if err != nil {
 		reply(q.rejection(err))

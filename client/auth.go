@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/internal/state/access"
+	"github.com/kvonce/kvonce/internal/sys/typed"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -26,7 +27,7 @@ func WithToken(token string) Option {
 // order mark are ignored. If the file is a pipe, it is read only once.
 func WithTokenFile(path string) Option {
 	read := func() (string, error) {
-		b, err := os.ReadFile(path)
+		b, err := typed.ReadSmallFile(path)
 		return strings.TrimSpace(strings.TrimPrefix(string(b), "\ufeff")), err
 	}
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {

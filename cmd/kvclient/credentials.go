@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -57,7 +56,7 @@ func (c *credentials) load() error {
 		return nil
 	}
 	if c.file != "" {
-		b, err := os.ReadFile(c.file)
+		b, err := typed.ReadSmallFile(c.file)
 		if err != nil && generatedToken.MatchString(c.file) {
 			return usagef("%s takes a file name, not a token; use KVCLIENT_TOKEN", c.source)
 		} else if err != nil {

@@ -37,11 +37,8 @@ func (a *app) importKeys(ctx context.Context) error {
 	}
 	var copied spool
 	defer copied.close()
-	reread, err := copied.rereadable(a, a.stdin)
-	if err != nil {
-		return fmt.Errorf("standard input: %w", err)
-	}
-	total, err := kvjson.CheckListing(textstream.Decode(reread()))
+	input, reread := copied.twoPasses(a, a.stdin)
+	total, err := kvjson.CheckListing(textstream.Decode(input))
 	if failedRead, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Errorf("standard input: %w", failedRead)
 	} else if err != nil {

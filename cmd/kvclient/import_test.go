@@ -107,3 +107,14 @@ func TestImportHoldsNoValuesInMemory(t *testing.T) {
 	require.Less(t, probe.peak-before, uint64(len(listing)/2))
 	runtime.KeepAlive(listing)
 }
+
+func TestImportRejectsAnOversizedValueBeforeThePipeEnds(t *testing.T) {
+	slow.Test(t)
+	var errs bytes.Buffer
+	listing := strings.NewReader(`{"keys":[{"key":"k","value":"` + strings.Repeat("x", 40<<20))
+	a := &app{args: []string{"import", "--endpoints", freeport.Address(freeport.Block(t))},
+		stdin: listing, stdout: &cli.Output{Writer: io.Discard}, stderr: &errs}
+	require.Equal(t, exitUsage, a.run(t.Context()))
+	require.Contains(t, errs.String(), "exceeds the limit of 33554432 bytes")
+	require.Positive(t, listing.Len())
+}

@@ -60,13 +60,15 @@ func (a *app) readKeyList(name string) ([]client.MessageRef, error) {
 func parseKeyList(b []byte) (keys []client.MessageRef, err error) {
 	text := strings.NewReplacer("\r\r\n", "\n", "\r\n", "\n", "\r", "\n").Replace(decodeText(b))
 	seen := map[client.MessageRef]bool{}
-	for i, line := range strings.Split(text, "\n") {
+	number := 0
+	for line := range strings.SplitSeq(text, "\n") {
+		number++
 		if line = strings.TrimLeft(line, "\ufeff"); strings.TrimSpace(line) == "" {
 			continue
 		}
 		ref, err := parseKeyLine(line)
 		if err != nil {
-			return nil, fmt.Errorf("line %d, %.60q: %w", i+1, line, err)
+			return nil, fmt.Errorf("line %d, %.60q: %w", number, line, err)
 		}
 		if !seen[ref] {
 			seen[ref], keys = true, append(keys, ref)

@@ -53,24 +53,32 @@ func (s *spool) fileFollowedBy(rest io.Reader) io.Reader {
 	return io.MultiReader(io.NewSectionReader(s.file, 0, s.size), rest)
 }
 
-// rereadable returns a function that starts a pass over the rest of the input. It first copies
-// anything but a regular file into the spool.
-func (s *spool) rereadable(a *app, in io.Reader) (func() io.Reader, error) {
+// twoPasses returns a reader for the rest of the input, and a function that starts another pass
+// once that reader has reached the end. Unless the input is a regular file, the first pass copies
+// it into the spool, so that the caller can reject bad input without waiting for its end.
+func (s *spool) twoPasses(a *app, in io.Reader) (first io.Reader, again func() io.Reader) {
 	if f, ok := in.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
 			if start, err := f.Seek(0, io.SeekCurrent); err == nil {
-				return func() io.Reader { return io.NewSectionReader(f, start, math.MaxInt64-start) }, nil
+				again = func() io.Reader { return io.NewSectionReader(f, start, math.MaxInt64-start) }
+				return again(), again
 			}
 		}
 	}
-	for {
-		if _, err := io.CopyN(s, in, listBuffer); err == io.EOF {
-			return func() io.Reader { return s.fileFollowedBy(bytes.NewReader(s.Bytes())) }, nil
-		} else if err != nil {
-			return nil, err
-		}
-		s.spill(a)
-	}
+	again = func() io.Reader { return s.fileFollowedBy(bytes.NewReader(s.Bytes())) }
+	return io.TeeReader(in, spillingWriter{s, a}), again
+}
+
+// spillingWriter adds to a spool, and spills it whenever its buffer is full.
+type spillingWriter struct {
+	spool *spool
+	app   *app
+}
+
+func (w spillingWriter) Write(p []byte) (int, error) {
+	n, err := w.spool.Write(p)
+	w.spool.spill(w.app)
+	return n, err
 }
 
 func (s *spool) close() {

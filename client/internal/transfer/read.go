@@ -58,7 +58,9 @@ func (r *exportReader) next() ([]byte, error) {
 			return line, nil
 		}
 	}
-	if err := r.lines.Err(); err != nil {
+	if err := r.lines.Err(); errors.Is(err, bufio.ErrTooLong) {
+		return nil, fmt.Errorf("the line exceeds the limit of %d bytes, so the export was modified", maxLineBytes)
+	} else if err != nil {
 		return nil, err
 	}
 	return nil, errTruncated

@@ -39,13 +39,18 @@ func Trim(text []byte) ([]byte, error) {
 	return trimmed(text), nil
 }
 
-// maxDepth limits the nesting of arrays and objects that the Canonical function accepts. Sorting an
-// object's fields copies all of its contents, so a document of a few megabytes with thousands of
-// nesting levels would take many seconds of CPU time.
+// maxDepth limits the nesting of arrays and objects in a document. Parsing takes stack space for
+// each level, and sorting an object's fields copies all of its contents. Thousands of levels would
+// therefore cost far more memory and CPU time than the document's size suggests.
 const maxDepth = 100
 
-func tooDeep(text []byte) bool {
-	depth, quoted := 0, false
+var errTooDeep = fmt.Errorf("input is nested more than %d levels deep", maxDepth)
+
+// CheckDepth rejects text that is nested too deeply. It needs no memory and accepts invalid JSON, so
+// call it before any parser. If the text is part of a document, depth is the number of arrays and
+// objects around it.
+func CheckDepth(text []byte, depth int) error {
+	quoted := false
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case quoted && c == '\\':
@@ -55,13 +60,13 @@ func tooDeep(text []byte) bool {
 		case quoted:
 		case c == '{' || c == '[':
 			if depth++; depth > maxDepth {
-				return true
+				return errTooDeep
 			}
 		case c == '}' || c == ']':
 			depth--
 		}
 	}
-	return false
+	return nil
 }
 
 // Canonical returns a form that is the same for all JSON documents that differ only in white space,
@@ -72,8 +77,8 @@ func Canonical(text []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if tooDeep(text) {
-		return nil, fmt.Errorf("input is nested more than %d levels deep", maxDepth)
+	if err := CheckDepth(text, 0); err != nil {
+		return nil, err
 	}
 	v := jsontext.Value(text).Clone()
 	if err := v.Format(jsontext.ReorderRawObjects(true)); err != nil {
@@ -101,6 +106,8 @@ func Explain(text []byte, err error) error {
 // StructureError describes a syntax error that needs no position. It returns nil for any other.
 func StructureError(s *jsontext.SyntacticError) error {
 	switch {
+	case strings.Count(string(s.JSONPointer), "/") > maxDepth: // A stream cannot be checked in advance.
+		return errTooDeep
 	case errors.Is(s, jsontext.ErrDuplicateName):
 		return fmt.Errorf("%s is specified more than once", PathOf(s.JSONPointer))
 	case errors.Is(s, io.ErrUnexpectedEOF):
@@ -109,14 +116,14 @@ func StructureError(s *jsontext.SyntacticError) error {
 	return nil
 }
 
-// PathOf formats a JSON pointer for error messages, as in then[0].put.value.
+// PathOf formats a JSON pointer for error messages, as in then[0].put.value. It shortens long names.
 func PathOf(p jsontext.Pointer) string {
 	path := ""
 	for name := range p.Tokens() {
 		if _, err := strconv.ParseUint(name, 10, 64); err == nil {
 			path += "[" + name + "]"
 		} else {
-			path += "." + name
+			path += fmt.Sprintf(".%.64s", name)
 		}
 	}
 	if path == "" {

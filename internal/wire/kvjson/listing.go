@@ -37,8 +37,12 @@ func CheckListing(r io.Reader) (int, error) {
 // ReadListing parses a list of keys with their values and TTLs, each as [KeyValue] renders it. It
 // calls each as it reads them, stops at the first error, and returns the number of keys.
 func ReadListing(r io.Reader, each func(*kvoncev1.KeyValue) error) (int, error) {
-	l := listingReader{in: jsontext.NewDecoder(r), each: each}
+	limiter := &itemLimiter{source: r}
+	l := listingReader{in: jsontext.NewDecoder(limiter), limiter: limiter, each: each}
 	err := l.readDocument()
+	if errors.Is(err, errItemTooLarge) {
+		return l.count, fmt.Errorf("the item after byte %d exceeds the limit of %d bytes", limiter.itemStart, maxItemBytes)
+	}
 	if s, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		err = cmp.Or(jsonsyntax.StructureError(s),
 			fmt.Errorf("invalid JSON in %s, at byte %d: %w", jsonsyntax.PathOf(s.JSONPointer), s.ByteOffset, s.Err))
@@ -48,6 +52,7 @@ func ReadListing(r io.Reader, each func(*kvoncev1.KeyValue) error) (int, error) 
 
 type listingReader struct {
 	in      *jsontext.Decoder
+	limiter *itemLimiter
 	each    func(*kvoncev1.KeyValue) error
 	count   int
 	hasKeys bool
@@ -88,17 +93,27 @@ func (l *listingReader) readField() error {
 	if name, err := l.in.ReadToken(); err != nil {
 		return err
 	} else if name.String() != "keys" { // The other fields describe the response, not the data.
-		return l.in.SkipValue()
+		_, err := l.readValue()
+		return err
 	}
 	l.hasKeys = true
 	return l.readNested("keys", jsontext.KindBeginArray, jsontext.KindEndArray, l.readKey)
 }
 
-func (l *listingReader) readKey() error {
+func (l *listingReader) readValue() (jsontext.Value, error) {
 	raw, err := l.in.ReadValue()
+	if err != nil {
+		return nil, err
+	}
+	return raw, jsonsyntax.CheckDepth(raw, l.in.StackDepth())
+}
+
+func (l *listingReader) readKey() error {
+	raw, err := l.readValue()
 	if err != nil {
 		return err
 	}
+	l.limiter.itemStart = l.in.InputOffset()
 	kv := object(listedKey)(value{raw, fmt.Sprintf("keys[%d]", l.count), &err})
 	if err != nil {
 		return err

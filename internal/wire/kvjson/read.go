@@ -30,8 +30,11 @@ type value struct {
 
 // read parses a complete JSON document with the given function.
 func read[T any](b []byte, parse func(value) T) (T, error) {
-	var firstErr error
-	b, firstErr = jsonsyntax.Trim(b)
+	if err := jsonsyntax.CheckDepth(b, 0); err != nil {
+		var none T
+		return none, err
+	}
+	b, firstErr := jsonsyntax.Trim(b)
 	x := parse(value{raw: b, firstErr: &firstErr})
 	return x, firstErr
 }
@@ -196,10 +199,14 @@ func (f *fields) open() bool {
 // close checks for unknown and missing fields. It reports unknown fields first, because a missing
 // field may just be misspelled.
 func (f *fields) close() {
-	for _, name := range slices.Sorted(maps.Keys(f.present)) {
+	var unknown []string
+	for name := range f.present {
 		if !slices.Contains(f.known, name) {
-			f.fail("has an unknown field %.64q; valid fields: %s", name, strings.Join(f.known, ", "))
+			unknown = append(unknown, name)
 		}
+	}
+	if len(unknown) > 0 {
+		f.fail("has an unknown field %.64q; valid fields: %s", slices.Min(unknown), strings.Join(f.known, ", "))
 	}
 	if f.missing != "" {
 		f.fail("must have %s", f.missing)

@@ -45,7 +45,7 @@ func buildTrees(ctx context.Context, dir string) (trees [2]tree, err error) {
 	if err := trees[0].build(ctx, dir, ".."); err != nil {
 		return trees, err
 	}
-	err = trees[1].build(ctx, dir, source)
+	err = trees[1].build(ctx, dir, source, "-tags=lastrelease")
 	return trees, err
 }
 
@@ -64,12 +64,13 @@ func extractBaseline(ctx context.Context, source string) error {
 	return os.CopyFS(filepath.Join(source, "bench", "internal"), os.DirFS("internal"))
 }
 
-func (t *tree) build(ctx context.Context, dir, source string) error {
+func (t *tree) build(ctx context.Context, dir, source string, flags ...string) error {
 	logf("building the node and the client: %s", t.name)
 	t.node, t.driver = filepath.Join(dir, "kvnode-"+t.name), filepath.Join(dir, "driver-"+t.name)
 	for path, pkg := range map[string]string{t.node: "cmd/kvnode", t.driver: "bench/internal/driver"} {
 		env := []string{"CGO_ENABLED=0"}
-		if _, err := harness.GoBuild(ctx, filepath.Join(source, pkg), env, "-trimpath", "-o", path); err != nil {
+		args := append([]string{"-trimpath", "-o", path}, flags...)
+		if _, err := harness.GoBuild(ctx, filepath.Join(source, pkg), env, args...); err != nil {
 			return err
 		}
 	}

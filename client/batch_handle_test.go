@@ -62,7 +62,7 @@ func TestHandleSharesBatchesOnlyAmongManyIndependentCallers(t *testing.T) {
 			c, spy := f.spiedConsumer(test.options...)
 			defer c.client.shutDown()
 			var decisions atomic.Int64
-			b := sharedBatch{consumer: c.client.Consumer("c", WithObserver(func(Decision) { decisions.Add(1) }))}
+			b := sharedBatch{consumer: c.client.Consumer("c", WithoutLease(), WithObserver(func(Decision) { decisions.Add(1) }))}
 			b.consumer.combiner.lingers = true
 			f.stopServing() // so that all calls overlap
 			results := map[string]*handled{}
@@ -84,7 +84,7 @@ func TestHandleSharesBatchesOnlyAmongManyIndependentCallers(t *testing.T) {
 func TestHandleDoesNotWaitForEarlierBatches(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.store("registered", "")
-		b := sharedBatch{consumer: f.Consumer("c")}
+		b := sharedBatch{consumer: f.Consumer("c", WithoutLease())}
 		b.consumer.combiner.inFlight = 1000
 		f.requireProcessed("a", b.handle(t.Context(), "a")) // No virtual time has passed.
 		b.consumer.combiner.callers.Add(maxSingleHandles)
@@ -99,7 +99,7 @@ func TestRejectedMessageFailsNoOtherCallOfItsBatch(t *testing.T) {
 		ErrTooLarge:   OpPut("large", make([]byte, 3<<20)),
 	} {
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
-			b := shareBatch(f.Consumer("c"))
+			b := shareBatch(f.Consumer("c", WithoutLease()))
 			first, bad, last := b.handle(t.Context(), "first"), b.handle(t.Context(), "bad", op), b.handle(t.Context(), "last")
 			b.Wait()
 			f.requireProcessed("first", first)
@@ -115,7 +115,7 @@ func TestCallThatLeavesAnUnsentBatchIsNeverApplied(t *testing.T) {
 	for _, leaving := range []string{"a", "b", "abc"} {
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			f.stopServing()
-			b, results := shareBatch(f.Consumer("c")), map[string]*handled{}
+			b, results := shareBatch(f.Consumer("c", WithoutLease())), map[string]*handled{}
 			for _, key := range []string{"a", "b", "c"} {
 				ctx := t.Context()
 				if strings.Contains(leaving, key) {
@@ -184,7 +184,7 @@ func TestSharedBatchWithALostResponseIsNeverReportedAsNotApplied(t *testing.T) {
 func TestCloseFailsTheCallsOfAnOpenBatch(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.connect()
-		b := shareBatch(c.Consumer("c"))
+		b := shareBatch(c.Consumer("c", WithoutLease()))
 		results := []*handled{b.handle(t.Context(), "a"), b.handle(t.Context(), "b")}
 		require.NoError(t, c.Close(t.Context()))
 		b.Wait()
@@ -196,17 +196,19 @@ func TestCloseFailsTheCallsOfAnOpenBatch(t *testing.T) {
 }
 
 func TestHandleKeepsTheOrderOfAnEntity(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		f.stopServing()
-		b := shareBatch(f.Consumer("c"))
-		for _, item := range f.counting(40) {
-			b.Go(func() { handleOnce(t.Context(), b.consumer, item.Message, applying(OpIncrement("count", 1))) })
-			synctest.Wait()
-		}
-		f.serve()
-		b.Wait()
-		require.Equal(t, "40", f.value("count"))
-	})
+	for mode, options := range unleasedModes {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
+			f.stopServing()
+			b := shareBatch(f.Consumer("c", options...))
+			for _, item := range f.counting(40) {
+				b.Go(func() { handleOnce(t.Context(), b.consumer, item.Message, applying(OpIncrement("count", 1))) })
+				synctest.Wait()
+			}
+			f.serve()
+			b.Wait()
+			require.Equal(t, "40", f.value("count"), mode)
+		})
+	}
 }
 
 func TestHandleSuspendsBatchesWhoseResponsesDoNotFit(t *testing.T) {

@@ -67,7 +67,7 @@ func (f *inboxFixture) spiedConsumer(options ...Option) (*Consumer, *batchSpy) {
 		s, err := open(ctx, d, cc, method, o...)
 		return spiedStream{s, spy, cancel}, err
 	}
-	return f.connect(append(options, WithDialOptions(grpc.WithChainStreamInterceptor(intercept)))...).Consumer("c"), spy
+	return f.connect(append(options, WithDialOptions(grpc.WithChainStreamInterceptor(intercept)))...).Consumer("c", WithoutLease()), spy
 }
 
 // counting returns n messages that increment the key "count", for two entities in turn.
@@ -179,7 +179,7 @@ func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 			require.Less(t, round, 50)
 			source := sourcetest.New(t)
 			source.Publish(fmt.Sprint(round, "/"), 100, Envelope{})
-			runUntilEmpty(t, c.client.Consumer("c", WithMaxAttempts(1)), source,
+			runUntilEmpty(t, c.client.Consumer("c", WithoutLease(), WithMaxAttempts(1)), source,
 				preceded(func() { calls.Add(1) }, applying(OpIncrement("count", 1))), WithConcurrency(64))
 			require.Empty(t, source.Keys("dead"))
 			require.EqualValues(t, 100*round, calls.Load())

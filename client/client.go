@@ -52,7 +52,8 @@ type Client struct {
 	// leasedHandlers counts the running handlers that hold a grant.
 	leasedHandlers atomic.Int64
 	// committing counts the callers of all combiners.
-	committing atomic.Int64
+	committing  atomic.Int64
+	entityTurns entityTurns
 
 	// mu guards all protocol state and is never held across I/O. Callers, the connection manager
 	// (run) and each stream's sender and receiver take it.
@@ -231,6 +232,9 @@ func (c *Client) begin(ctx context.Context, x *call) *Error {
 		err := x.fail(CodeNotSent, NotApplied, "")
 		err.Cause = grace.ContextError(ctx)
 		return err
+	}
+	if x.command != nil {
+		noteWrite(ctx)
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		x.setDeadline(&c.config, deadline, time.Now())

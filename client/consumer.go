@@ -25,8 +25,10 @@ const maxResends = 8
 type Consumer struct {
 	client *Client
 	name   string
-	// exclusive makes Handle acquire a lease before it runs the handler.
+	// exclusive is set by WithLease and WithExternal. The handler then gets its grant, and must stop
+	// when the lease ends.
 	exclusive, extended, external bool
+	leaseless                     bool   // set by WithoutLease
 	lease, idempotencyWindow      uint64 // in milliseconds
 	// maxAttempts is 0 if there is no limit. maxAttemptsSet distinguishes an explicit 0 from the
 	// default.
@@ -64,9 +66,6 @@ func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
 		"a handler puts a key that it read with Client.Get, so concurrent updates can be lost; use Work.Get")
 	for _, o := range options {
 		o(consumer)
-	}
-	if consumer.extended && !consumer.exclusive {
-		c.config.log.Warn("WithExtension has no lease to renew; add WithLease or WithExternal", "consumer", name)
 	}
 	consumer.combiner = &combiner{consumer: consumer}
 	return consumer

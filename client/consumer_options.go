@@ -18,10 +18,11 @@ var defaultBackoff = backoff.New(time.Second, time.Minute)
 // ConsumerOption configures a [Consumer].
 type ConsumerOption func(*Consumer)
 
-// WithLease makes [Consumer.Handle] acquire a lease before it runs the handler, so the handler does
-// not run for a message that is completed or leased to another worker. Use it for slow or expensive
-// work. The handler can run again after a lease expires; for side effects, use [WithExternal]. The
-// lease lasts d, rounded up to a millisecond; 0 uses the cluster's setting (1 minute by default).
+// WithLease replaces the default lease of [Consumer.Handle] and [Consumer.Run] with one that lasts d,
+// rounded up to a millisecond; 0 uses the cluster's setting (1 minute by default). The handler gets
+// the [Grant] and its context, which ends with the lease. Handle renews this lease only with
+// [WithExtension], and does not wait for another worker that holds it. The handler can run again after
+// a lease expires; for side effects, use [WithExternal].
 func WithLease(d time.Duration) ConsumerOption {
 	return func(c *Consumer) {
 		c.exclusive = true
@@ -29,9 +30,15 @@ func WithLease(d time.Duration) ConsumerOption {
 	}
 }
 
-// WithExtension makes [Consumer.Handle] renew the lease until the handler returns or its context is
-// done. Without [WithLease] or [WithExternal] it only logs a warning. [Consumer.Run] always renews
-// the lease.
+// WithoutLease makes [Consumer.Handle] and [Consumer.Run] run the handler before they contact the
+// cluster, which saves a write and allows batches. Use it only for a handler without side effects:
+// the handler then also runs for duplicates, and only its transaction is deduplicated. [WithLease] and
+// [WithExternal] take precedence.
+func WithoutLease() ConsumerOption { return func(c *Consumer) { c.leaseless = true } }
+
+// WithExtension makes [Consumer.Handle] renew the lease of [WithLease] or [WithExternal] until the
+// handler returns or its context is done. The default lease, and every lease of [Consumer.Run], is
+// always renewed.
 func WithExtension() ConsumerOption { return func(c *Consumer) { c.extended = true } }
 
 // WithExternal declares that the work has external side effects, and implies a lease. window is the

@@ -29,8 +29,8 @@
 //   - Do not repeat a failed write unless its outcome is [NotApplied]. A second call is a new
 //     request and is not deduplicated against the first.
 //   - Deduplication across process restarts requires [WithJournal] and [Client.Labeled].
-//   - By default a [Handler] also runs for duplicates; only its transaction is deduplicated. The
-//     handler must have no side effects unless you use [WithExternal].
+//   - A [Handler] does not run for a duplicate, but runs again after a crash, a failure or a lost
+//     race. Declare its side effects with [WithExternal].
 //   - A lease cannot stop a paused worker. Send [Grant.IdempotencyKey] or the fencing token
 //     [Grant.Fence] to downstream systems, and stop when [Grant.Context] is done.
 //

@@ -111,7 +111,7 @@ func responseError(c *call, node string, r *kvoncev1.Response, o Outcome) *Error
 	e := &Error{
 		Op: c.op, Code: wireCode(r.GetCode()), Outcome: o, Message: r.GetMessage(), Limit: r.GetLimit(),
 		RetryAfter: time.Duration(r.GetRetryAfterMs()) * time.Millisecond, Meta: metaOf(node, r),
-		User: r.GetUser(),
+		Quota: r.GetQuota(), User: r.GetUser(),
 	}
 	if r.GetPaused() {
 		return consume.NewHeldError(*e, ErrPaused)

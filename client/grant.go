@@ -194,11 +194,17 @@ func (g *Grant) keepAlive() (stop func()) {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(g.Context())
-	var renewal sync.WaitGroup
-	renewal.Go(func() { g.extendUntil(ctx) })
+	stopped := make(chan struct{})
+	// Most handlers finish before the first renewal, and then need no goroutine.
+	first := time.AfterFunc(g.untilRenewal(), func() {
+		defer close(stopped)
+		g.extendUntil(ctx)
+	})
 	return func() {
 		cancel()
-		renewal.Wait()
+		if !first.Stop() {
+			<-stopped
+		}
 	}
 }
 

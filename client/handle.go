@@ -3,11 +3,20 @@ package client
 import (
 	"context"
 	"errors"
+	"time"
+
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
-// Handler processes a message. By default it also runs for duplicates; only its transaction is
-// deduplicated. It must have no side effects unless the consumer uses [WithExternal]. w.Txn commits
-// atomically with the message's completion, and result is stored and returned for duplicates.
+// maxWaitForHolder keeps the duplicates of a hung handler's message from occupying every worker.
+const maxWaitForHolder = time.Minute
+
+// holderBackoff is the backoff with which Handle waits for another worker.
+var holderBackoff = backoff.New(5*time.Millisecond, time.Second)
+
+// Handler processes a message. It does not run for a duplicate, but runs again after a crash, a
+// failure or a lost race, so declare side effects with [WithExternal]. w.Txn commits atomically with
+// the message's completion, and result is stored and returned for duplicates.
 //
 // An error or panic leaves the message incomplete; wrap errors with [NotSent] or [GiveUp] as for
 // [Grant.Abandon], or with [RetryLater]. Return a definitive failure, such as a declined payment,
@@ -16,15 +25,17 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 
 // Handle runs h for a message and commits its transaction exactly once.
 //
-// By default h also runs for duplicates; only its transaction is deduplicated. The handler must
-// have no side effects unless you use [WithExternal]. With that option or [WithLease], h runs only
-// while the consumer holds a [Grant], and it receives the grant's context. h runs again if a key
-// that it read with [Work.Get] has changed.
+// By default, Handle takes a lease of 5 seconds on the message, and renews it until h returns or ctx
+// is done. If another worker has such a lease, Handle waits up to 1 minute for that worker to finish,
+// or for the lease to expire. A client's calls for one entity run in the order of their start.
+//
+// With [WithExternal] or [WithLease], h runs only while the consumer holds a [Grant], and it receives
+// the grant's context. h runs again if a key that it read with [Work.Get] has changed.
 //
 // If h succeeds, Handle records the result even if ctx is done. This can take up to 5 more seconds.
 //
-// When more than 16 calls on one Consumer commit at the same time, those without a lease or an entity
-// can share batches. Each call keeps its own deadline, result and error.
+// When more than 16 calls on one Consumer commit at the same time, those with [WithoutLease] and no
+// entity can share batches. Each call keeps its own deadline, result and error.
 //
 // If m.Delivery is set, Handle calls:
 //
@@ -32,7 +43,7 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 //   - DeadLetter if the message conflicts with another message, is permanently rejected or is
 //     invalid, which includes a missing [Message.Sequence];
 //   - Retry with exponential backoff if h or its transaction fails (see [WithMaxAttempts]);
-//   - Retry after the lease expires if another worker holds the lease;
+//   - Retry after the lease expires if another worker still holds the lease;
 //   - Retry after 1 minute if the message is uncertain, until an operator resolves it;
 //   - Retry after 1 second if the cluster is unavailable or full, the consumer is paused or
 //     misconfigured, or an [OpCheckLock] fails.
@@ -54,18 +65,48 @@ func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, e
 	return d.receipt, d.err
 }
 
-// handle validates the consumer and attempts to process the message. It tries again whenever the
-// handler loses a race for a key.
+// handle validates the consumer and attempts to process the message. It tries again while another
+// worker has the default lease. If it returned instead, the caller's next message would overtake this
+// one after a crash, and could make it stale.
 func (t *task) handle(ctx context.Context, h Handler) disposition {
 	if err := t.consumer.validate("handle"); err != nil {
 		return t.dispose(Receipt{}, err)
 	}
+	defer t.awaitEntityTurn(ctx)()
+	d := t.attemptUntilCurrent(ctx, h)
+	waitingSince := time.Now()
+	for polls := 0; t.waitsForHolder(d.err) && time.Since(waitingSince) < maxWaitForHolder; polls++ {
+		t.consumer.client.sleep(ctx, holderBackoff.Delay(polls))
+		if ctx.Err() != nil {
+			break
+		}
+		d = t.attemptUntilCurrent(ctx, h)
+	}
+	return d
+}
+
+// attemptUntilCurrent repeats an attempt for as long as its result is outdated, as after a lost race.
+func (t *task) attemptUntilCurrent(ctx context.Context, h Handler) disposition {
 	d := t.attempt(ctx, h)
 	for d.rerun {
 		t.consumer.client.sleep(ctx, d.delay)
 		d = t.attempt(ctx, h)
 	}
 	return d
+}
+
+// waitsForHolder reports whether err means that another worker has taken the message, and that a
+// crash of that worker would block it no longer than a default lease.
+func (t *task) waitsForHolder(err error) bool {
+	if err == nil || t.consumer.exclusive {
+		return false
+	}
+	e, ok := errors.AsType[*Error](err)
+	if !ok || e.Is(ErrStopped) {
+		return false
+	}
+	endsSoon := e.Is(ErrInProgress) && e.RetryAfter <= defaultLease
+	return endsSoon || e.Is(ErrFenced)
 }
 
 func (d *disposition) reportTo(queue Delivery) error {

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
@@ -40,13 +41,31 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 	if ctx.Err() != nil {
 		return t.dispose(Receipt{}, &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)})
 	}
-	// While an operator holds the message, requesting a grant keeps its handler from starting.
-	held := t.consumer.holds.covers(t.message.Key)
-	if held || t.consumer.exclusive || (t.supervisor != nil && t.supervisor.Tracked()) {
+	if t.needsGrant() {
 		t.unrecorded = nil
 		return t.attemptWithGrant(ctx, h)
 	}
 	return t.attemptWithoutGrant(ctx, h)
+}
+
+func (t *task) needsGrant() bool {
+	c := t.consumer
+	switch {
+	case c.exclusive:
+		return true
+	case c.holds.covers(t.message.Key): // The rejection of the grant keeps the handler from starting.
+		return true
+	case c.leaseless:
+		return t.supervisor != nil && t.supervisor.Tracked()
+	}
+	return t.unrecorded == nil
+}
+
+// lacksMemoryForGrant reports whether dead letters and unfinished messages have used up the quota that
+// a grant needs, but a completed message does not. Only a message without a record gets this error.
+func lacksMemoryForGrant(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Quota == "inbox_memory_bytes"
 }
 
 // attemptWithoutGrant runs the handler first and only then contacts the cluster, so that a
@@ -95,6 +114,8 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 	switch {
 	case done != nil:
 		return t.dispose(*done, nil)
+	case !t.consumer.exclusive && lacksMemoryForGrant(err):
+		return t.attemptWithoutGrant(ctx, h)
 	case err != nil:
 		return t.dispose(Receipt{}, err)
 	}
@@ -103,7 +124,7 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 		return t.returnUnused(ctx, g, err)
 	}
 	w := t.consumer.newWork(&t.message)
-	if t.consumer.exclusive { // Otherwise the grant only records the attempt, and the handler may outlive it.
+	if t.consumer.exclusive { // A handler may outlive the default lease, as in an outage.
 		w.Grant = g
 	}
 	if t.consumer.external && t.consumer.idempotencyWindow == 0 && !t.ordered() {
@@ -137,10 +158,12 @@ func (t *task) runHandler(ctx context.Context, w *Work, h Handler) *attemptFailu
 		t.consumer.client.leasedHandlers.Add(1)
 		defer t.consumer.client.leasedHandlers.Add(-1)
 	}
-	if err := w.run(handlerCtx, t.consumer, h); err != nil {
-		return t.handlerFailure(ctx, handlerCtx, w, err)
+	err := w.run(handlerCtx, t.consumer, h)
+	unguarded := w.settleReads(t.consumer)
+	if err != nil {
+		return t.recheckReads(ctx, w, t.handlerFailure(ctx, handlerCtx, w, err))
 	}
-	if !t.ordered() && w.mayLoseUpdate() {
+	if !t.ordered() && w.mayLoseUpdate(unguarded) {
 		t.consumer.warnOfUnguardedPut()
 	}
 	return nil

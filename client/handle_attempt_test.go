@@ -163,7 +163,7 @@ func TestTaskWaitsWhileConsumerIsPaused(t *testing.T) {
 				require.Equal(t, actionWait, d.action)
 				require.ErrorIs(t, d.err, ErrPaused)
 			}
-			require.Equal(t, map[string]int{"plain": 1}[mode], runs, "only the first attempt cannot know of the pause")
+			require.Equal(t, map[string]int{"leaseless": 1}[mode], runs, "only the first attempt cannot know of the pause")
 			runs = 0
 			_, err = f.Inbox().Resume(t.Context(), mode)
 			require.NoError(t, err)

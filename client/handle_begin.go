@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
 )
+
+// defaultLease is short, so that a worker's crash does not block a message for long.
+const defaultLease = 5 * time.Second
 
 // begin acquires a grant for the handler. If the grant arrives late, begin renews its lease.
 func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
@@ -34,11 +38,10 @@ func (t *task) requestGrant(ctx context.Context) (*Grant, *Receipt, error) {
 	return t.beginBriefly(ctx, alone)
 }
 
-// beginBriefly requests a grant for a consumer that has no lease of its own. The lease is short, so
-// that a worker crash does not block the message for long.
+// beginBriefly requests a grant with the default lease.
 func (t *task) beginBriefly(ctx context.Context, alone bool) (*Grant, *Receipt, error) {
 	brief := *t.consumer
-	brief.lease, brief.extended = uint64(grace.Period.Milliseconds()), true
+	brief.lease, brief.extended = uint64(defaultLease.Milliseconds()), true
 	g, done, err := brief.acquire(ctx, t.message, alone)
 	if hasCodeOf(err, ErrInvalid) { // Even the short lease exceeds the cluster's maximum.
 		brief.lease = 0

@@ -106,15 +106,25 @@ func (t *task) dispose(r Receipt, err error) disposition {
 }
 
 // waitDelay returns the delay for a message that has to wait. Run polls, because the other worker
-// usually finishes long before its lease expires. Handle does not poll, because each poll would use
-// up one of the broker's delivery attempts.
+// usually finishes long before its lease expires. Handle does not let the broker poll, because each
+// poll would use up one of its delivery attempts.
 func (t *task) waitDelay(err error) time.Duration {
 	if t.consumer.holdsMessages {
-		t.waits++
-		return pollBackoff.Delay(t.waits - 1)
+		return t.nextPoll(err)
 	}
 	if e, ok := errors.AsType[*Error](err); ok {
 		return max(e.RetryAfter, retryAfter)
 	}
 	return retryAfter
+}
+
+// nextPoll returns the delay after which Run tries again. It does not sleep past the end of a lease,
+// whose worker may have crashed.
+func (t *task) nextPoll(err error) time.Duration {
+	delay := pollBackoff.Delay(t.waits)
+	t.waits++
+	if e, ok := errors.AsType[*Error](err); ok && e.Is(ErrInProgress) && e.RetryAfter > 0 {
+		return min(delay, e.RetryAfter)
+	}
+	return delay
 }

@@ -81,17 +81,12 @@ func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposit
 	if _, decided := errors.AsType[*MessageError](err); decided {
 		return t.dispose(Receipt{}, err)
 	}
-	var d disposition
 	if err != nil {
-		d = t.dispose(Receipt{}, err)
+		d := t.dispose(Receipt{}, err)
 		d.err = handlerFailed(NotApplied, f.err, err)
-	} else {
-		d = t.fail(ctx, g, f)
+		return d
 	}
-	if f.inCommit && d.action == actionRetry {
-		d.err = f.err // keep the error code that Consumer.Process would return
-	}
-	return d
+	return t.fail(ctx, g, f)
 }
 
 // fail ends a grant after a failure.
@@ -195,6 +190,9 @@ func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 		t.races++
 	case f.counts():
 		d.delay = t.consumer.backoff.Delay(int(t.failures) - 1)
+		if f.inCommit && !t.consumer.exclusive {
+			d.err = f.err // Keep the error code that Consumer.Process would return.
+		}
 	case f.excused:
 		d.delay = t.consumer.backoff.Delay(t.excused)
 		t.excused++

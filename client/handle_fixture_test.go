@@ -163,9 +163,11 @@ var (
 	errInjected  = errors.New("injected failure")
 	errBankDown  = errors.New("the bank is down")
 	externalMode = []ConsumerOption{WithLease(shortLease), WithExternal(24 * time.Hour)}
-	localModes   = map[string][]ConsumerOption{"plain": nil, "lease": {WithLease(shortLease)}}
-	allModes     = map[string][]ConsumerOption{"plain": nil, "lease": {WithLease(shortLease)}, "external": externalMode,
-		"no window": {WithLease(shortLease), WithExternal(0)}}
+	// unleasedModes are those in which the handler gets no grant.
+	unleasedModes = map[string][]ConsumerOption{"plain": nil, "leaseless": {WithoutLease()}}
+	localModes    = map[string][]ConsumerOption{"plain": nil, "leaseless": {WithoutLease()}, "lease": {WithLease(shortLease)}}
+	allModes      = map[string][]ConsumerOption{"plain": nil, "leaseless": {WithoutLease()}, "lease": {WithLease(shortLease)},
+		"external": externalMode, "no window": {WithLease(shortLease), WithExternal(0)}}
 )
 
 func returning(err error) Handler {

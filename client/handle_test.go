@@ -43,10 +43,10 @@ func TestHandleGracePeriodIsBounded(t *testing.T) {
 	})
 }
 
-func TestSuccessfulHandleNeedsOnlyOneInboxCall(t *testing.T) {
+func TestHandleWithoutLeaseNeedsOnlyOneInboxCall(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		var calls []string
-		c := f.Consumer("c", WithMaxAttempts(3), WithObserver(func(d Decision) { calls = append(calls, d.Call) }))
+		c := f.Consumer("c", WithoutLease(), WithMaxAttempts(3), WithObserver(func(d Decision) { calls = append(calls, d.Call) }))
 		require.True(t, handleOnce(t.Context(), c, payment, returning(nil)).acked)
 		require.Equal(t, []string{"process"}, calls)
 	})
@@ -225,12 +225,9 @@ func TestHandleHonorsTheConfiguredPayloadLimit(t *testing.T) {
 	})
 }
 
-func TestHandleLogsIgnoredOptionsAndStaleMessages(t *testing.T) {
+func TestHandleLogsStaleMessages(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		f.Consumer("c", WithExtension(), WithLease(0))
-		require.NotContains(t, f.log.String(), "WithExtension")
-		c := f.Consumer("c", WithExtension())
-		require.Contains(t, f.log.String(), "WithExtension has no lease")
+		c := f.Consumer("c")
 		for _, key := range []string{"first", "second"} {
 			require.True(t, handleOnce(t.Context(), c, Message{Key: key, Entity: "alice", Sequence: 7}, returning(nil)).acked)
 		}

@@ -50,7 +50,9 @@ func (f *inboxFixture) restartUntilEmpty(
 
 func TestRunSetsAsideOnlyTheMessageThatCrashesItsWorker(t *testing.T) {
 	t.Parallel()
-	for mode, want := range map[string]MessageState{"plain": MessageDead, "lease": MessageDead, "external": MessageUncertain} {
+	for mode, want := range map[string]MessageState{
+		"plain": MessageDead, "leaseless": MessageDead, "lease": MessageDead, "external": MessageUncertain,
+	} {
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			source := sourcetest.New(t)
 			source.Publish("before", 12, Envelope{})
@@ -58,7 +60,8 @@ func TestRunSetsAsideOnlyTheMessageThatCrashesItsWorker(t *testing.T) {
 			source.Publish("after", 18, Envelope{})
 			crashes := f.restartUntilEmpty(mode, source, func(crash func()) Handler {
 				return func(ctx context.Context, w *Work) ([]byte, error) {
-					assert.Equal(t, mode == "plain", w.Grant == nil)
+					_, unleased := unleasedModes[mode]
+					assert.Equal(t, unleased, w.Grant == nil)
 					if w.Message.Key == "poison0" {
 						time.Sleep(50 * time.Millisecond)
 						crash()
@@ -117,10 +120,10 @@ func TestRandomCrashesSetNothingAside(t *testing.T) {
 	})
 }
 
-func TestOnlyRedeliveriesCostAnExtraWrite(t *testing.T) {
+func TestOnlyRedeliveriesCostAnExtraWriteWithoutLease(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		var calls []string
-		c := f.Consumer("c", WithObserver(func(d Decision) { calls = append(calls, d.Key+" "+d.Call) }))
+		c := f.Consumer("c", WithoutLease(), WithObserver(func(d Decision) { calls = append(calls, d.Key+" "+d.Call) }))
 		source := sourcetest.New(t)
 		source.Publish("new", 1, Envelope{OrderKey: "k"})
 		source.Publish("again", 1, Envelope{OrderKey: "k", Redelivered: true})
@@ -132,7 +135,7 @@ func TestOnlyRedeliveriesCostAnExtraWrite(t *testing.T) {
 	})
 }
 
-// A consumer without a lease never asked for one, so losing it must not cancel the handler.
+// A consumer with the default lease never asked for one, so losing it must not cancel the handler.
 func TestRedeliveredHandlerOutlivesAClusterOutage(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		source, runs := sourcetest.New(t), 0

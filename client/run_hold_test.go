@@ -17,7 +17,7 @@ func TestHeldMessagesUseTheRepairedInput(t *testing.T) {
 	t.Parallel()
 	for name, hold := range map[string]struct {
 		begin, end func(context.Context, Inbox, string) (Meta, error)
-		// unaware is how many handlers start before the worker can know of the hold.
+		// unaware is how many handlers start before a worker with WithoutLease can know of the hold.
 		unaware int64
 	}{
 		"pause": {
@@ -31,38 +31,40 @@ func TestHeldMessagesUseTheRepairedInput(t *testing.T) {
 			unaware: 5,
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			withInbox(t, func(t *testing.T, f *inboxFixture) {
-				source := sourcetest.New(t)
-				source.Publish("m", 5, Envelope{})
-				forEachMessage := func(call func(context.Context, Inbox, string) (Meta, error)) {
-					for i := range 5 {
-						succeeds(t)(call(t.Context(), f.Inbox(), fmt.Sprint("m", i)))
+		for mode, options := range unleasedModes {
+			t.Run(name+"/"+mode, func(t *testing.T) {
+				withInbox(t, func(t *testing.T, f *inboxFixture) {
+					source := sourcetest.New(t)
+					source.Publish("m", 5, Envelope{})
+					forEachMessage := func(call func(context.Context, Inbox, string) (Meta, error)) {
+						for i := range 5 {
+							succeeds(t)(call(t.Context(), f.Inbox(), fmt.Sprint("m", i)))
+						}
 					}
-				}
-				forEachMessage(hold.begin)
-				var price, runs, runsWhileHeld atomic.Int64
-				price.Store(1)
-				time.AfterFunc(30*time.Second, func() {
-					runsWhileHeld.Store(runs.Load())
-					price.Store(100)
-					forEachMessage(hold.end)
+					forEachMessage(hold.begin)
+					var price, runs, runsWhileHeld atomic.Int64
+					price.Store(1)
+					time.AfterFunc(30*time.Second, func() {
+						runsWhileHeld.Store(runs.Load())
+						price.Store(100)
+						forEachMessage(hold.end)
+					})
+					runUntilEmpty(t, f.Consumer("c", options...), source, func(_ context.Context, w *Work) ([]byte, error) {
+						runs.Add(1)
+						w.Txn.Then(OpIncrement("total", price.Load()))
+						return nil, nil
+					}, WithConcurrency(1))
+					require.Equal(t, "500", f.value("total"))
+					require.Equal(t, map[string]int64{"leaseless": hold.unaware}[mode], runsWhileHeld.Load())
 				})
-				runUntilEmpty(t, f.Consumer("c"), source, func(_ context.Context, w *Work) ([]byte, error) {
-					runs.Add(1)
-					w.Txn.Then(OpIncrement("total", price.Load()))
-					return nil, nil
-				}, WithConcurrency(1))
-				require.Equal(t, "500", f.value("total"))
-				require.Equal(t, hold.unaware, runsWhileHeld.Load())
 			})
-		})
+		}
 	}
 }
 
 func TestResultThatWaitedForTheClusterIsDiscardedByAPause(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		c := f.Consumer("c").forRun()
+		c := f.Consumer("c", WithoutLease()).forRun()
 		waiting, other := c.newTask(payment), c.newTask(Message{Key: "other"})
 		waiting.unrecorded = c.newWork(&waiting.message)
 		waiting.unrecorded.Txn.Then(OpIncrement("outdated", 1))
@@ -82,7 +84,7 @@ func TestResultThatWaitedForTheClusterIsDiscardedByAPause(t *testing.T) {
 
 func TestResultOfAHandlerThatOutlastsAPauseIsDiscarded(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		c, price := f.Consumer("c"), int64(1)
+		c, price := f.Consumer("c", WithoutLease()), int64(1)
 		_, err := c.Handle(t.Context(), payment, func(ctx context.Context, w *Work) ([]byte, error) {
 			w.Txn.Then(OpIncrement("total", price))
 			if price == 1 {
@@ -100,7 +102,7 @@ func TestResultOfAHandlerThatOutlastsAPauseIsDiscarded(t *testing.T) {
 
 func TestHandleRunsNoHandlerForAMessageThatItKnowsIsStopped(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		c, runs := f.Consumer("c"), 0
+		c, runs := f.Consumer("c", WithoutLease()), 0
 		deliver := func() error {
 			return handleOnce(t.Context(), c, payment, func(context.Context, *Work) ([]byte, error) {
 				runs++

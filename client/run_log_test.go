@@ -61,7 +61,7 @@ func TestHeadersReachTheHandlerWithoutChangingTheFingerprint(t *testing.T) {
 				Message: Message{Topic: "payments", Headers: Headers{"Traceparent": {trace}, "empty": nil}}})
 		}
 		var seen []string
-		runUntilEmpty(t, f.Consumer("c"), source, func(ctx context.Context, w *Work) ([]byte, error) {
+		runUntilEmpty(t, f.Consumer("c", WithoutLease()), source, func(ctx context.Context, w *Work) ([]byte, error) {
 			h := w.Message.Headers
 			seen = append(seen, w.Message.Topic+" "+h.Get("traceparent")+h.Get("empty")+h.Get("missing"))
 			return countMessage(ctx, w)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -26,19 +25,6 @@ type Work struct {
 
 	reads  *readSet
 	result []byte
-}
-
-// readSet holds what a handler has read with Work.Get.
-type readSet struct {
-	client *Client
-	calls  *clusterCalls
-	warn   func() // set if concurrent handlers would make each other's messages uncertain
-	mu     sync.Mutex
-	// unchanged holds comparisons that require each key to still have the revision at which it was
-	// read. The revision is 0 for a key that did not exist.
-	unchanged []*kvoncev1.Compare
-	noted     []string // see noteRead
-	err       error    // the latest read error, unless the handler's own deadline caused it
 }
 
 var errLostRace = &Error{Op: "handle", Code: CodeCompareFailed, Outcome: NotApplied,
@@ -65,6 +51,9 @@ func refuseCommit(context.Context, command) (Result, error) {
 // rerun is unsafe, so the message becomes uncertain. A rerun must check [Grant.MaybeSent] before it
 // decides to skip the downstream request, because the first run may have sent that request already.
 //
+// If the handler fails, and the values that it has read may never have existed together, they are read
+// again. If one has changed, the failure is discarded and the handler runs again.
+//
 // Get does not see the writes in w.Txn. Each key uses one of the transaction's comparisons. Get is
 // safe for concurrent use until the handler returns.
 func (w *Work) Get(ctx context.Context, key string) (GetResult, error) {
@@ -77,7 +66,7 @@ func (w *Work) Get(ctx context.Context, key string) (GetResult, error) {
 	}
 	start := time.Now()
 	s.calls.begin()
-	r, err := s.client.Get(ctx, key)
+	r, err := s.client.get(ctx, key, nil)
 	s.calls.end(ctx.Err() == nil)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,12 +76,7 @@ func (w *Work) Get(ctx context.Context, key string) (GetResult, error) {
 		}
 		return r, err
 	}
-	guard := ModRevision(key).Equals(r.ModRevision).pb
-	if !slices.ContainsFunc(s.unchanged, func(c *kvoncev1.Compare) bool {
-		return bytes.Equal(c.GetKey(), guard.GetKey()) && c.GetModRevision() == r.ModRevision
-	}) {
-		s.unchanged = append(s.unchanged, guard)
-	}
+	s.guardLocked(readOf(key, r))
 	return r, err
 }
 
@@ -106,12 +90,6 @@ const stalledReadAfter = time.Second
 func cutShortByHandler(ctx context.Context, err error, waited time.Duration) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && ctx.Err() != nil && waited < stalledReadAfter && (e.Code == CodeNotSent || e.Code == CodeUnanswered)
-}
-
-func (s *readSet) snapshot() (unchanged []*kvoncev1.Compare, failure error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.unchanged, s.err
 }
 
 // run calls the handler. A panic becomes an error, so that it affects only this message.
@@ -136,8 +114,8 @@ func (w *Work) commit(ctx context.Context, send commitFunc) (Receipt, error) {
 	if err != nil {
 		return Receipt{}, err
 	}
-	if unchanged, _ := w.reads.snapshot(); len(unchanged) > 0 {
-		return w.commitGuarded(ctx, send, txn, unchanged)
+	if guarded, _ := w.reads.snapshot(); len(guarded) > 0 {
+		return w.commitGuarded(ctx, send, txn, guardsOf(guarded))
 	}
 	resp, err := send(ctx, txn, record{result: w.result, failed: w.RecordFailed})
 	return resp.receipt(), err

@@ -184,30 +184,3 @@ func TestHandlerMayModifyTheBody(t *testing.T) {
 		require.Equal(t, []string{"a", "a"}, seen)
 	})
 }
-
-func TestHandlerThatOverwritesAnUnguardedReadIsWarnedOnce(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		f.store("k", "v")
-		put := OpPut("k", nil)
-		for i, x := range []struct {
-			write    Handler
-			warnings int
-		}{
-			{applying(OpPut("other", nil)), 0},
-			{readModifyWrite("k", func(*Work) {}), 0},
-			{func(_ context.Context, w *Work) ([]byte, error) { w.Txn.If(Exists("k")).Then(put); return nil, nil }, 0},
-			{applying(put), 1},
-		} {
-			c := f.Consumer(strconv.Itoa(i))
-			for _, key := range []string{"a", "b"} {
-				_, err := c.Handle(t.Context(), Message{Key: key}, func(ctx context.Context, w *Work) ([]byte, error) {
-					_, err := f.Get(ctx, "k")
-					require.NoError(t, err)
-					return x.write(ctx, w)
-				})
-				require.NoError(t, err)
-			}
-			require.Equal(t, x.warnings, strings.Count(f.log.String(), "read with Client.Get"), i)
-		}
-	})
-}

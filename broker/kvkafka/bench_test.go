@@ -157,7 +157,7 @@ func (j job) consume(ctx context.Context, store *client.Client) error {
 		return nil, nil
 	}
 	source := NewSource(testConfig(kafka, j.Topic))
-	return store.Consumer(j.Topic).Run(ctx, source, count, client.WithConcurrency(j.Concurrency))
+	return store.Consumer(j.Topic, client.WithoutLease()).Run(ctx, source, count, client.WithConcurrency(j.Concurrency))
 }
 
 // memoryUsage is a worker's peak memory in bytes.

@@ -91,6 +91,7 @@ type Error struct {
 	Message    string        // human-readable details; match on Code instead
 	RetryAfter time.Duration // the delay that the cluster requested, or 0
 	Limit      uint64        // the limit that was exceeded, if Code has one
+	Quota      string        // with ErrInboxFull: the setting whose quota is exhausted, if the node reports it
 	User       string        // with ErrNotAllowed: the user who was denied, if the node reports it
 	Meta       Meta          // the log entry that decided the failure, if any
 	Cause      error         // the underlying error, such as the context's cause, or nil

@@ -70,7 +70,7 @@ func run(ctx context.Context, url string, endpoints []string, replay bool) error
 // paymentID returns the business key. Unlike the stream sequence, it survives republishing.
 func paymentID(m jetstream.Msg) (string, error) { return m.Headers().Get("Payment-Id"), nil }
 
-// debit also runs for duplicates, so it only builds a transaction.
+// debit only builds a transaction, so it is safe to run it again after a crash.
 func debit(_ context.Context, w *client.Work) ([]byte, error) {
 	var payment struct {
 		Account string

@@ -66,7 +66,7 @@ func run(ctx context.Context, urls string, endpoints []string, replay bool) erro
 	return debits.Run(ctx, source, debit)
 }
 
-// debit also runs for duplicates, so it only builds a transaction.
+// debit only builds a transaction, so it is safe to run it again after a crash.
 func debit(_ context.Context, w *client.Work) ([]byte, error) {
 	var payment struct {
 		Account string

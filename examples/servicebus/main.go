@@ -68,7 +68,7 @@ func run(ctx context.Context, queue string, endpoints []string, replay bool) err
 	return err
 }
 
-// debit also runs for duplicates, so it only builds a transaction.
+// debit only builds a transaction, so it is safe to run it again after a crash.
 func debit(_ context.Context, w *client.Work) ([]byte, error) {
 	var payment struct {
 		Account string

@@ -86,7 +86,7 @@ func paymentKey(m kvsmq.Message) (string, error) {
 	return p.Order + "/payment", nil
 }
 
-// debit also runs for duplicates, so it only builds a transaction.
+// debit only builds a transaction, so it is safe to run it again after a crash.
 func debit(_ context.Context, w *client.Work) ([]byte, error) {
 	var p payment
 	if err := json.Unmarshal(w.Message.Body, &p); err != nil {

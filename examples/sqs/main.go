@@ -74,7 +74,7 @@ func paymentID(m types.Message) (string, error) {
 	return aws.ToString(m.MessageAttributes["Payment-Id"].StringValue), nil
 }
 
-// debit also runs for duplicates, so it only builds a transaction.
+// debit only builds a transaction, so it is safe to run it again after a crash.
 func debit(_ context.Context, w *client.Work) ([]byte, error) {
 	var payment struct {
 		Account string

@@ -126,7 +126,7 @@ func (c *consumer) run(ctx context.Context, endpoints []string) error {
 	}
 	observed := client.WithObserver(c.observe)
 	consumers := map[string]*client.Consumer{
-		atOnce: k.Consumer(atOnce, observed),
+		atOnce: k.Consumer(atOnce, observed, client.WithoutLease()),
 		leased: k.Consumer(leased, observed, client.WithLease(lease)),
 		atBank: k.Consumer(atBank, observed, client.WithLease(lease), client.WithExternal(idempotencyWindow)),
 	}

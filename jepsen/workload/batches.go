@@ -134,7 +134,7 @@ func (s *batchSender) live(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	consumer := c.Consumer(batchConsumer)
+	consumer := c.Consumer(batchConsumer, client.WithoutLease())
 	for took := time.Duration(0); ctx.Err() == nil; Sleep(ctx, s.Pause) {
 		began := time.Now()
 		switch {

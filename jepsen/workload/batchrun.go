@@ -27,7 +27,8 @@ func (s *batchSender) consume(ctx context.Context, c *client.Client, all []histo
 			}
 		})})
 	}
-	err := c.Consumer(batchConsumer).Run(ctx, &source, func(_ context.Context, w *client.Work) ([]byte, error) {
+	consumer := c.Consumer(batchConsumer, client.WithoutLease())
+	err := consumer.Run(ctx, &source, func(_ context.Context, w *client.Work) ([]byte, error) {
 		entry := []byte(history.BatchEntry(w.Message.Sequence, op.ID))
 		w.Txn.Then(client.OpAppend(w.Message.Entity, entry))
 		return entry, nil

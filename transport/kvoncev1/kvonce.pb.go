@@ -4890,6 +4890,8 @@ type Response struct {
 	Paused bool `protobuf:"varint,13,opt,name=paused,proto3" json:"paused,omitempty"`
 	// With NOT_ALLOWED: the authenticated user who lacks the permission.
 	User string `protobuf:"bytes,14,opt,name=user,proto3" json:"user,omitempty"`
+	// With INBOX_FULL: the setting whose quota, or this consumer's share of it, is exhausted.
+	Quota string `protobuf:"bytes,16,opt,name=quota,proto3" json:"quota,omitempty"`
 	// Types that are valid to be assigned to Result:
 	//
 	//	*Response_Command
@@ -5030,6 +5032,13 @@ func (x *Response) GetUser() string {
 	return ""
 }
 
+func (x *Response) GetQuota() string {
+	if x != nil {
+		return x.Quota
+	}
+	return ""
+}
+
 func (x *Response) GetResult() isResponse_Result {
 	if x != nil {
 		return x.Result
@@ -5102,6 +5111,7 @@ type BatchResponse struct {
 	Limit         uint64                 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	Paused        bool                   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
 	Command       *CommandResult         `protobuf:"bytes,6,opt,name=command,proto3" json:"command,omitempty"`
+	Quota         string                 `protobuf:"bytes,7,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5176,6 +5186,13 @@ func (x *BatchResponse) GetCommand() *CommandResult {
 		return x.Command
 	}
 	return nil
+}
+
+func (x *BatchResponse) GetQuota() string {
+	if x != nil {
+		return x.Quota
+	}
+	return ""
 }
 
 // CommandResult is the result of a command.
@@ -12899,7 +12916,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\x04R\x05limit\x12\x1b\n" +
-	"\tkeys_only\x18\x04 \x01(\bR\bkeysOnly\"\x8d\x05\n" +
+	"\tkeys_only\x18\x04 \x01(\bR\bkeysOnly\"\xa3\x05\n" +
 	"\bResponse\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12#\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x0f.kvonce.v1.CodeR\x04code\x12,\n" +
@@ -12915,21 +12932,23 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x11expected_sequence\x18\v \x01(\x04R\x10expectedSequence\x12\x14\n" +
 	"\x05limit\x18\f \x01(\x04R\x05limit\x12\x16\n" +
 	"\x06paused\x18\r \x01(\bR\x06paused\x12\x12\n" +
-	"\x04user\x18\x0e \x01(\tR\x04user\x124\n" +
+	"\x04user\x18\x0e \x01(\tR\x04user\x12\x14\n" +
+	"\x05quota\x18\x10 \x01(\tR\x05quota\x124\n" +
 	"\acommand\x18\x14 \x01(\v2\x18.kvonce.v1.CommandResultH\x00R\acommand\x127\n" +
 	"\n" +
 	"registered\x18\x15 \x01(\v2\x15.kvonce.v1.RegisteredH\x00R\n" +
 	"registered\x12+\n" +
 	"\x04read\x18\x16 \x01(\v2\x15.kvonce.v1.ReadResultH\x00R\x04read\x12.\n" +
 	"\x05batch\x18\x0f \x03(\v2\x18.kvonce.v1.BatchResponseR\x05batchB\b\n" +
-	"\x06result\"\xde\x01\n" +
+	"\x06result\"\xf4\x01\n" +
 	"\rBatchResponse\x12#\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x0f.kvonce.v1.CodeR\x04code\x12,\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x12.kvonce.v1.OutcomeR\aoutcome\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x14\n" +
 	"\x05limit\x18\x04 \x01(\x04R\x05limit\x12\x16\n" +
 	"\x06paused\x18\x05 \x01(\bR\x06paused\x122\n" +
-	"\acommand\x18\x06 \x01(\v2\x18.kvonce.v1.CommandResultR\acommand\"\x9e\x01\n" +
+	"\acommand\x18\x06 \x01(\v2\x18.kvonce.v1.CommandResultR\acommand\x12\x14\n" +
+	"\x05quota\x18\a \x01(\tR\x05quota\"\x9e\x01\n" +
 	"\rCommandResult\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1c\n" +
 	"\tsucceeded\x18\x02 \x01(\bR\tsucceeded\x12%\n" +

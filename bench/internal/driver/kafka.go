@@ -31,7 +31,7 @@ func consumeBacklog(ctx context.Context, c *client.Client, job workload.Job) (wo
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	p := &progress{backlog: job.Backlog, stop: stop}
-	consumer := c.Consumer(workload.Consumer, client.WithObserver(p.observe))
+	consumer := c.Consumer(workload.Consumer, workload.WithoutLease(), client.WithObserver(p.observe))
 	if err := consumer.Run(ctx, source, p.handle, client.WithConcurrency(job.InFlight)); err != nil {
 		return workload.Report{}, err
 	}

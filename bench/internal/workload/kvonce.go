@@ -15,8 +15,8 @@ type Inbox struct {
 	consumer *client.Consumer
 }
 
-// NewInbox uses a consumer with the default options.
-func NewInbox(c *client.Client) Inbox { return Inbox{c, c.Consumer(Consumer)} }
+// NewInbox uses a consumer without a lease, because its peers also write only one transaction.
+func NewInbox(c *client.Client) Inbox { return Inbox{c, c.Consumer(Consumer, WithoutLease())} }
 
 // Process sends one message, and reports whether it is a duplicate.
 func (x Inbox) Process(ctx context.Context, key, account string, content []byte) (bool, error) {

@@ -15,7 +15,7 @@ import (
 type mode int
 
 const (
-	transactional mode = iota // only the transaction is checked; the handler may also run for duplicates
+	transactional mode = iota // only the transaction is checked; the handler runs again after a crash
 	external                  // the downstream call is a side effect, under client.WithExternal
 )
 

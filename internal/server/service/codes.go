@@ -247,6 +247,7 @@ func responseInto(out *kvoncev1.Response, r *fsm.Result) *kvoncev1.Response {
 		out.Code, out.Limit = failureCodes[a.Failure], a.Limit
 		out.Message = failureMessage(a)
 		out.Paused = a.Failure == inboxFailure(inbox.Full) && a.Detail == inbox.DetailPaused
+		out.Quota = exhaustedInboxQuota(a)
 		if a.Inbox == nil {
 			return out
 		}
@@ -254,6 +255,15 @@ func responseInto(out *kvoncev1.Response, r *fsm.Result) *kvoncev1.Response {
 	}
 	out.Result = &kvoncev1.Response_Command{Command: commandResultTo(a)}
 	return out
+}
+
+// exhaustedInboxQuota returns the name of the inbox's setting that a command would exceed, or "".
+func exhaustedInboxQuota(a *fsm.Answer) string {
+	name := strings.TrimPrefix(a.Detail, inbox.DetailShareOf)
+	if _, isSetting := fsm.SettingByName(name); !isSetting || a.Failure != inboxFailure(inbox.Full) {
+		return ""
+	}
+	return name
 }
 
 // commandsToRaise names the commands that can raise a quota.

@@ -62,6 +62,9 @@ var clusterInbox = section{
 	[]rule{
 		row("A duplicate does not repeat a side effect.",
 			goConsumer("duplicates-external"), allSDKs("once duplicates"), springSideEffect),
+		row("By default, a duplicate runs no handler.",
+			goClient("TestHandleRunsNoHandlerForADuplicate", "TestRunRunsNoHandlerForADuplicate"),
+			allSDKs("once duplicates"), springSideEffect),
 		row("A transaction whose condition fails can be recorded, so that its duplicate changes nothing.",
 			goClient("TestDuplicateOfGuardedElseBranchGetsTheOriginalResponse"), allSDKs("process rejected"),
 			springUsesJava),
@@ -73,7 +76,7 @@ var clusterInbox = section{
 			goClient("TestHandleRetriesInterruptedExternalWork"), allSDKs("once exception"),
 			junit("retriesWithinTheWindowWithOneIdempotencyKey")),
 		row("An outdated message of an entity is skipped as stale.",
-			goClient("TestHandleLogsIgnoredOptionsAndStaleMessages"),
+			goClient("TestHandleLogsStaleMessages"),
 			times(2, no("These SDKs accept an entity only in the SQL inbox.")),
 			shared("batch entity order", "java"), springUsesJava),
 		row("Each message of a batch succeeds or fails separately.",

@@ -19,6 +19,15 @@ import (
 // The tests in this file run the releases' binaries instead of loading recorded directories, because
 // the directories of a cluster hold its members' ports, which may be in use.
 
+func buildRelease(t *testing.T, version string) released.Programs {
+	programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))
+	if errors.Is(err, released.ErrNoHistory) {
+		t.Skip(err)
+	}
+	require.NoError(t, err)
+	return programs
+}
+
 // oldCluster is a release, and the feature level at which its cluster serves.
 type oldCluster struct {
 	version string
@@ -36,11 +45,7 @@ func (o oldCluster) String() string {
 
 // start builds the release, and starts a new cluster of it. A snapshot discards nearly the whole log.
 func (o oldCluster) start(t *testing.T) (*cluster, released.Programs) {
-	programs, err := released.Build(t.Context(), o.version, clustertest.TempDir(t))
-	if errors.Is(err, released.ErrNoHistory) {
-		t.Skip(err)
-	}
-	require.NoError(t, err)
+	programs := buildRelease(t, o.version)
 	flags := []string{"--trailing-entries=5"}
 	if o != unheld(o.version) {
 		flags = append(flags, fmt.Sprint("--hold-feature-level=", o.level))
@@ -162,7 +167,8 @@ func TestNodeUpgradedByMistakeStaysUnreadyAndCanBeDowngraded(t *testing.T) {
 			upgraded := c.launch(2, current)
 			require.NoError(t, upgraded.await(within(t), "GET /readyz?verbose", explainsLevel))
 			requireCountedOnce(t, c.nodes[0])
-			require.NoError(t, c.nodes[0].awaitStep(within(t), step{Request: "PUT /v1/kv/missed"}, hasCode(http.StatusOK)))
+			missed := step{Request: "POST /v1/incr/missed", Key: "missed"}
+			require.NoError(t, c.nodes[0].awaitStep(within(t), missed, hasCode(http.StatusOK)))
 			readiness, err := upgraded.do(within(t), step{Request: "GET /readyz"})
 			require.NoError(t, err)
 			require.Equal(t, http.StatusServiceUnavailable, readiness.Code)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
@@ -85,6 +86,48 @@ func TestContinuousBackupFromEarlierReleaseCanBeRestored(t *testing.T) {
 		requireLevel3Restored(t, n)
 		requireSameResponses(t, n, withoutEphemeralKeys(t, s.Continuous[name].Responses), "revision")
 	})
+}
+
+// The release's own binary writes the start of the backup, because a recorded directory has not seen
+// the last entries of a recorded backup.
+func TestContinuousBackupFromEarlierReleaseIsContinued(t *testing.T) {
+	current := buildCurrent(t)
+	for _, version := range slow.OldestAndNewest(withLevel4) {
+		t.Run(released.Numbers[version], func(t *testing.T) {
+			data, dir := clustertest.TempDir(t), clustertest.TempDir(t)
+			identity, err := age.GenerateX25519Identity()
+			require.NoError(t, err)
+			require.NoError(t, os.WriteFile(filepath.Join(data, identityFile), []byte(identity.String()), 0o600))
+			flags := []string{"--backup-to=" + filepath.Join(data, encryptedBackup),
+				"--backup-recipient=" + identity.Recipient().String()}
+
+			shipIncrement(t, buildRelease(t, version), dir, flags, "before")
+			shipIncrement(t, current, dir, flags, "after")
+
+			_, err = currentPrograms(t).must(within(t), verifyBackup(data, encryptedBackup))
+			require.NoError(t, err)
+			restored := startCurrent(t, restore(t, backupArguments(data, encryptedBackup)...))
+			requireSameResponses(t, restored, []exchange{
+				{step{Request: "GET /v1/kv/" + shippedKey}, result{http.StatusOK, "2"}},
+				{keyedIncrement("before"), result{http.StatusOK, "1"}},
+				{keyedIncrement("after"), result{http.StatusOK, "2"}},
+			})
+		})
+	}
+}
+
+func keyedIncrement(idempotencyKey string) step {
+	return step{Request: "POST /v1/incr/" + shippedKey, Key: idempotencyKey}
+}
+
+// shipIncrement runs a node until its continuous backup is current and contains a new write.
+func shipIncrement(t *testing.T, programs released.Programs, dir string, flags []string, idempotencyKey string) {
+	ctx := within(t)
+	n, err := start(ctx, programs, dir, flags...)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, n.stop()) }()
+	require.NoError(t, n.await(ctx, "GET /metrics", isBackupCurrent))
+	require.NoError(t, n.writeAndAwaitShipping(ctx, []step{keyedIncrement(idempotencyKey)}))
 }
 
 // A current node gets every value that a release saved in its data directory.

@@ -18,8 +18,12 @@ func futureOp() Op {
 
 func TestOperationThatTheNodeDoesNotKnowNamesTheRemedy(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		_, writeErr := f.Txn().Then(futureOp()).Commit(t.Context())
-		_, _, readErr := f.read(t.Context(), "future read", readOptionsOf(nil))
+		f.enableAuthentication()
+		defer f.shutDown()
+		worker := f.connect(WithToken(f.issueToken("worker", 0)))
+		defer worker.shutDown()
+		_, writeErr := worker.Txn().Then(futureOp()).Commit(t.Context())
+		_, _, readErr := worker.read(t.Context(), "future read", readOptionsOf(nil))
 		for _, err := range []error{writeErr, readErr} {
 			requireNotApplied(t, ErrInvalid, err)
 			require.Regexp(t, "UNKNOWN_COMMAND.*upgrade all members", err)

@@ -15,7 +15,12 @@ import (
 var errTooOld = errors.New("this node's state is older than the requested maximum age, " +
 	"or its age is unknown; use a linearizable read, which also refreshes the age")
 
+var errUnknownRead = invalid("read", "is missing or of an unknown kind")
+
 func (q *requestHandler) read(claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
+	if m.GetKind() == nil { // Authorizing it first would tell a newer client that it lacks a permission.
+		return errUnknownRead
+	}
 	if m.GetConsistency() == kvoncev1.Consistency_SERIALIZABLE {
 		q.replica.AfterCatchUp(func(err error) {
 			if err == nil {
@@ -127,7 +132,7 @@ func readResponse(view *fsm.State, m *kvoncev1.Read) *kvoncev1.Response {
 			return responseToError(err)
 		}
 	default:
-		return responseToError(invalid("read", "is missing or of an unknown kind"))
+		return responseToError(errUnknownRead)
 	}
 	return responseToRead(view, result)
 }

@@ -179,9 +179,8 @@ func (c *fleetCluster) startHAProxy(ctx context.Context) (address string, err er
 		changes = append(changes, fmt.Sprint("127.0.0.1:", 4101+i), c.endpoints[i],
 			fmt.Sprint("127.0.0.1:", 4301+i), c.port(i, c.httpService))
 	}
-	config, _, _ := strings.Cut(string(shipped), "listen kvonce_leader") // only for older clients
 	path := filepath.Join(c.logs, "haproxy.cfg")
-	if err := os.WriteFile(path, []byte(strings.NewReplacer(changes...).Replace(config)), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte(strings.NewReplacer(changes...).Replace(string(shipped))), 0o600); err != nil {
 		return "", err
 	}
 	process, err := startNode("haproxy", []string{"-db", "-f", path}, filepath.Join(c.logs, "haproxy.log"))

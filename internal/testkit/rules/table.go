@@ -85,7 +85,7 @@ var clusterInbox = section{
 		row("Calling the client inside a database transaction, as in Django or Spring, causes a warning.",
 			noAmbientTransaction, pytest("test_once_inside_a_transaction_causes_one_warning_per_consumer"),
 			noAmbientTransaction, times(2, junit("warnsOnceInsideATransactionThatCanRollBack"))),
-		row("You can declare a consumer's retention, and from feature level 6, omitting it later does not shorten it.",
+		row("You can declare a consumer's retention, and omitting it later does not shorten it.",
 			goClient("TestOmittedRetentionIsKeptOrItsLossIsLogged"),
 			times(4, no("The SDKs have no administrative calls. Use `kvclient` or the HTTP API."))),
 		row("If an operator resolves a message with a plain-text result, its duplicates succeed.",

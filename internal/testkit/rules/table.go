@@ -86,7 +86,7 @@ var clusterInbox = section{
 			noAmbientTransaction, pytest("test_once_inside_a_transaction_causes_one_warning_per_consumer"),
 			noAmbientTransaction, times(2, junit("warnsOnceInsideATransactionThatCanRollBack"))),
 		row("You can declare a consumer's retention, and omitting it later does not shorten it.",
-			goClient("TestOmittedRetentionIsKeptOrItsLossIsLogged"),
+			goClient("TestOmittedRetentionIsKept"),
 			times(4, no("The SDKs have no administrative calls. Use `kvclient` or the HTTP API."))),
 		row("If an operator resolves a message with a plain-text result, its duplicates succeed.",
 			passes("client/idempotent", "TestCrashAfterSideEffectLeavesRequestUncertain"),

@@ -75,3 +75,24 @@ func BenchmarkRegistry(b *testing.B) {
 	require.NoError(b, registered.Call(0))
 	clustertest.Compare(b, unregistered, registered)
 }
+
+// BenchmarkHandle compares the default lease with WithLease and WithoutLease, for a handler with the
+// put of BenchmarkWrites.
+func BenchmarkHandle(b *testing.B) {
+	k := open(b, start(b))
+	value := make([]byte, 100)
+	put := func(_ context.Context, w *client.Work) ([]byte, error) {
+		w.Txn.Then(client.OpPut(w.Message.Key, value))
+		return nil, nil
+	}
+	handle := func(name string, options ...client.ConsumerOption) clustertest.Way {
+		consumer := k.Consumer(name, options...)
+		return clustertest.Way{Name: name, Call: func(i int64) error {
+			_, err := consumer.Handle(context.Background(), client.Message{Key: name + strconv.FormatInt(i, 10)}, put)
+			return err
+		}}
+	}
+	leased := handle("lease", client.WithLease(time.Minute))
+	require.NoError(b, leased.Call(0))
+	clustertest.Compare(b, leased, handle("default"), handle("leaseless", client.WithoutLease()))
+}

@@ -22,23 +22,28 @@ are stopped if the lease is lost or kvclient dies. --timeout does not limit the 
 If the command exits after a signal such as SIGTERM and leaves descendants, they are stopped, and
 the run has failed.
 
-The next invocation retries a failed or crashed run, unless it had --at-most-once.
-A retry repeats any partial effects of the earlier attempt.
-Completed keys expire, after 14 days by default, and the command then runs again. To keep them
-longer, use 'kvclient inbox consumer JOB --retention DURATION'.
+The next invocation retries a command that failed by itself. A retry repeats any partial effects.
+A run that is interrupted by a crash, a signal, a timeout (exit code 124) or a lost lease is
+uncertain: kvclient exits with 6 until an operator runs 'kvclient inbox resolve'.
+
+A job's keys last ten years, so each run needs a key that never repeats. To change that period, use
+'kvclient inbox consumer JOB --retention DURATION'.
 
 Requires Linux or macOS.`,
-	examples: `kvclient once nightly-report "$(date -u +%F)" -- ./report.sh
+	examples: `kvclient once payouts "$(date -u +%F)" -- ./pay.sh
+kvclient once nightly-report "$(date -u +%F)" --rerunnable -- ./report.sh
 kvclient once migrate v42 --at-most-once -- psql -v ON_ERROR_STOP=1 -f v42.sql
 `,
 	prepare: func(fs *pflag.FlagSet) runner {
 		var j job
 		fs.BoolVar(&j.atMostOnce, "at-most-once", false,
 			"never retry a run that has started, unless an operator allows it with 'kvclient inbox resolve'")
+		fs.BoolVar(&j.rerunnable, "rerunnable", false, "also retry an interrupted run, because the command is safe to repeat")
 		fs.DurationVar(&j.lease, "lease", time.Minute,
-			"how long a crashed run blocks a retry; the command tolerates a cluster outage of half this time, "+
+			"how long a crashed run stays in progress; the command tolerates a cluster outage of half this time, "+
 				"and an unresponsive leader counts as an outage of at least 3s")
-		fs.BoolVar(&j.quiet, "quiet", false, "print nothing if the run has already succeeded or is in progress elsewhere")
+		fs.BoolVar(&j.quiet, "quiet", false,
+			"print nothing if the run has succeeded within 14 days or is in progress elsewhere")
 		return func(ctx context.Context, a *app, args []string) error {
 			if fs.ArgsLenAtDash() != 2 || len(args) == 2 {
 				return usagef("once takes the arguments JOB KEY -- COMMAND; check for a missing --, " +
@@ -61,6 +66,8 @@ func (j *job) check() error {
 		return usagef("KEY is empty; check for an unset variable")
 	case j.args[0] == "":
 		return usagef("COMMAND is empty; check for an unset variable")
+	case j.atMostOnce && j.rerunnable:
+		return usagef("--at-most-once and --rerunnable cannot be combined")
 	case j.lease < minJobLease:
 		return usagef("--lease is %v, must be at least %v", j.lease, minJobLease)
 	}

@@ -20,6 +20,8 @@ import (
 // least 3 s.
 const shortLease = "--lease=9s"
 
+const rerunnable = "--rerunnable"
+
 func TestOnceCommand(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
@@ -103,7 +105,7 @@ func testOnceFailures(t *testing.T, f *jobFixture) {
 	f.once("--at-most-once", "--", "kvonce-no-such-program").requireExit(127, "next invocation retries")
 	f.once("--at-most-once", "--", "./missing").requireExit(127, "could not start")
 	f.once("--at-most-once", "--", f.dir).requireExit(126, "could not start")
-	f.script("kill -KILL $$").requireExit(137, "signal 9")
+	f.script("kill -KILL $$", rerunnable).requireExit(137, "signal 9")
 	f.script("sleep 150 & echo $! > pids; exit 42").requireExit(42, "exited with code 42")
 	require.Contains(t, f.admin("inbox", "get", f.name, "key"), "exited with code 42")
 	f.script(successorScript).requireExit(0, "")
@@ -122,7 +124,7 @@ func testOnceSignals(t *testing.T, f *jobFixture) {
 }
 
 func testOnceAbandonedWorker(t *testing.T, f *jobFixture) {
-	p := f.running(abandoningScript)
+	p := f.running(abandoningScript, rerunnable)
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
 	p.requireExit(143, "left processes running")
 	f.script(successorScript).requireExit(0, "")
@@ -151,7 +153,7 @@ func testOnceBackgroundProcess(_ *testing.T, f *jobFixture) {
 }
 
 func testOnceTerminatedShell(t *testing.T, f *jobFixture) {
-	p := f.running(treeScript)
+	p := f.running(treeScript, rerunnable)
 	require.NoError(t, p.Process.Signal(syscall.SIGTERM))
 	p.requireExit(143, "signal 15")
 	f.script(successorScript).requireExit(0, "")
@@ -159,9 +161,9 @@ func testOnceTerminatedShell(t *testing.T, f *jobFixture) {
 }
 
 func testOnceKilled(t *testing.T, f *jobFixture) {
-	p := f.running("trap '' TERM; "+treeScript, shortLease)
+	p := f.running("trap '' TERM; "+treeScript, shortLease, rerunnable)
 	require.NoError(t, p.Process.Kill())
-	f.takeOver(successorScript).requireExit(0, "")
+	f.takeOver(successorScript, rerunnable).requireExit(0, "")
 	p.requireExit(-1, "")
 	f.requireDoneOnce()
 }
@@ -180,7 +182,7 @@ func testOnceKilledGroup(t *testing.T, f *jobFixture) {
 }
 
 func testOnceKilledSupervisor(t *testing.T, f *jobFixture) {
-	p := f.running(treeScript)
+	p := f.running(treeScript, rerunnable)
 	require.NoError(t, syscall.Kill(f.pid("supervisor"), syscall.SIGKILL))
 	p.requireExit(137, "lost its supervisor")
 	f.script(successorScript).requireExit(0, "")
@@ -189,9 +191,9 @@ func testOnceKilledSupervisor(t *testing.T, f *jobFixture) {
 
 // If the lease is lost, the run does not count as a success, even if the command exits with code 0.
 func testOnceSuspended(t *testing.T, f *jobFixture) {
-	p := f.running("trap 'exit 0' TERM; "+treeScript, shortLease)
+	p := f.running("trap 'exit 0' TERM; "+treeScript, shortLease, rerunnable)
 	require.NoError(t, p.Process.Signal(syscall.SIGSTOP))
-	f.takeOver(successorScript).requireExit(0, "")
+	f.takeOver(successorScript, rerunnable).requireExit(0, "")
 	require.NoError(t, p.Process.Signal(syscall.SIGCONT))
 	p.requireExit(exitUnknown, "once: LEASE_OVER")
 	f.requireDoneOnce()
@@ -234,6 +236,7 @@ func testOnceCrontab(t *testing.T, f *jobFixture) {
 	require.NotRegexp(t, `[^\\]%`, entry, "cron would truncate the command")
 	line := strings.NewReplacer(`\%`, "%", "kvclient", f.path, "/opt/jobs/report.sh", "echo sent").Replace(entry)
 	require.Equal(t, "sent\n", f.process("sh", "-c", line).requireExit(0, "").stdout.String())
+	require.Contains(t, entry, rerunnable, "the later attempts must take over a crashed run")
 	require.Regexp(t, `\d{4}-\d\d-\d\d\s+completed`, f.admin("inbox", "list", "nightly-report", "--state", "completed"))
 }
 
@@ -255,7 +258,7 @@ func TestOnceCommandDuringOutage(t *testing.T) {
 	stopped, delayed := newJobFixture(t, c), newJobFixture(t, c)
 	delayed.name += "-delayed"
 	succeeding := delayed.running(gatedScript, "--timeout=10s", "--lease=5m")
-	unfinished := stopped.running(treeScript, "--timeout=10s", shortLease)
+	unfinished := stopped.running(treeScript, "--timeout=10s", shortLease, rerunnable)
 	_, err := c.Nodes()[0].Stop(t.Context())
 	require.NoError(t, err)
 
@@ -281,7 +284,7 @@ func TestOnceCommandWithAuthentication(t *testing.T) {
 	root.admin("user", "set", "cron", "jobs")
 	f.env = append(f.env, "KVCLIENT_TOKEN="+root.admin("token", "create", "cron"))
 
-	p := f.running(gatedScript, shortLease)
+	p := f.running(gatedScript, shortLease, rerunnable)
 	root.admin("role", "set", "jobs", "--write-messages", "another-job")
 	f.proceed()
 	p.requireExit(exitUnknown, "JOB_NOT_RECORDED")
@@ -291,4 +294,8 @@ func TestOnceCommandWithAuthentication(t *testing.T) {
 	root.admin("role", "set", "jobs", "--write-messages", f.name)
 	f.takeOver("true").requireExit(0, "")
 	f.requireDoneOnce()
+	require.Equal(t, tenYears, root.retentionOf(f.name))
+
+	f.onceWithKey("killed", "kill -KILL $$").requireExit(137, "needs the operate permission")
+	require.Equal(t, exitNotAllowed, f.run("", "inbox", "resolve", f.name, "killed", "--applied").code)
 }

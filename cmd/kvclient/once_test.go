@@ -20,6 +20,7 @@ func TestOnceCommandRejectsInvalidArguments(t *testing.T) {
 		{[]string{"job", "key", "true"}, "missing --"},
 		{[]string{"job", "key", "--"}, "JOB KEY -- COMMAND"},
 		{[]string{"job", "key", "--lease", "0s", "--", "true"}, "--lease is 0s"},
+		{[]string{"job", "key", "--rerunnable", "--at-most-once", "--", "true"}, "cannot be combined"},
 	} {
 		r := kvclient("", append([]string{"once"}, c.args...)...)
 		require.Equal(t, exitUsage, r.code, c.args)
@@ -30,7 +31,7 @@ func TestOnceCommandRejectsInvalidArguments(t *testing.T) {
 func TestHelpForOnceCommandStatesItsLimits(t *testing.T) {
 	help := kvclient("", "help", "once").stdout
 	require.Contains(t, help, "A retry repeats any partial effects")
-	require.Contains(t, help, "Completed keys expire")
+	require.Contains(t, help, "keys last ten years")
 }
 
 func TestShellWordQuoting(t *testing.T) {

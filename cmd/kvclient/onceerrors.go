@@ -24,7 +24,7 @@ func (j *job) notGranted(err error) error {
 		e.Message = "the run is in progress elsewhere, or has crashed and its lease has not expired"
 		return &exitError{error: e, code: exitUnavailable, silent: j.quiet}
 	case errors.Is(e, client.ErrUncertain):
-		e.Message = "an earlier --at-most-once attempt failed or crashed; " + j.resolveAdvice()
+		e.Message = "an earlier attempt was interrupted, or failed with --at-most-once; " + j.resolveAdvice()
 	case errors.Is(e, client.ErrConflict):
 		e.Message = "a message consumer already uses this name and key; choose another JOB"
 	case e.Code == client.Code(kvoncev1.Code_INVALID_COMMAND.String()):
@@ -42,7 +42,7 @@ func (j *job) failed(result supervise.Result, releaseErr error) error {
 	switch {
 	case errors.Is(releaseErr, client.ErrFenced):
 		advice, releaseErr = "another machine or an operator has taken over the run", nil
-	case j.atMostOnce && (!result.NotStarted || releaseErr != nil):
+	case !j.mayRetry(result), releaseErr != nil && !j.rerunnable:
 		advice = "it will not be retried; " + j.resolveAdvice()
 	case releaseErr != nil:
 		advice = "it can be retried after the lease expires"
@@ -64,12 +64,12 @@ func (j *job) failed(result supervise.Result, releaseErr error) error {
 
 // notRecorded returns the error for a successful run whose completion the cluster did not confirm.
 func (j *job) notRecorded(cause error) error {
-	advice := "to prevent a rerun, use `kvclient once " + j.identity() + " -- true` when the lease has expired"
+	advice := "record it with `kvclient inbox resolve " + j.identity() + " --applied` when the lease has expired"
 	switch {
 	case errors.Is(cause, client.ErrFenced):
 		advice = "another machine or an operator has taken over the run, so it may run twice"
-	case j.atMostOnce:
-		advice = "record it with `kvclient inbox resolve " + j.identity() + " --applied`"
+	case j.rerunnable:
+		advice = "to prevent a rerun, use `kvclient once " + j.identity() + " -- true` when the lease has expired"
 	}
 	return &client.Error{Op: "once", Code: "JOB_NOT_RECORDED", Outcome: client.Unknown, Cause: cause,
 		Message: "the command succeeded, but that may not be recorded; " + advice}
@@ -77,7 +77,7 @@ func (j *job) notRecorded(cause error) error {
 
 func (j *job) resolveAdvice() string {
 	return "check its effects and, after its lease expires, use `kvclient inbox resolve " + j.identity() +
-		"` with --not-applied to allow a rerun or --applied to mark it as done"
+		"` with --not-applied to allow a rerun or --applied to mark it as done; that needs the operate permission"
 }
 
 // identity returns the JOB and KEY arguments, formatted for a command line that the operator can

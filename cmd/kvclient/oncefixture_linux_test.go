@@ -72,6 +72,10 @@ func (f *jobFixture) script(script string, flags ...string) *jobProcess {
 	return f.once(append(flags, "--", "sh", "-c", script)...)
 }
 
+func (f *jobFixture) onceWithKey(key, script string, flags ...string) *jobProcess {
+	return f.process(f.path, slices.Concat([]string{"once", f.name, key}, flags, []string{"--", "sh", "-c", script})...)
+}
+
 // running starts a script and waits until it has written the file "started".
 func (f *jobFixture) running(script string, flags ...string) *jobProcess {
 	p := f.script(script, flags...).start()

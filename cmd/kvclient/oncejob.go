@@ -11,14 +11,19 @@ import (
 	"github.com/kvonce/kvonce/internal/cli/watchdog"
 )
 
+// exitTimedOut is the code with which timeout(1) reports that it has stopped its command.
+const exitTimedOut = 124
+
 // job is one invocation of "kvclient once". In the inbox, each job is represented by a consumer,
 // and each run of the job by a message.
 type job struct {
-	app               *app
-	name, key         string
-	args              []string
-	lease             time.Duration
-	atMostOnce, quiet bool
+	app       *app
+	name, key string
+	args      []string
+	lease     time.Duration
+	quiet     bool
+	// These flags select which unsuccessful runs are retried; see mayRetry.
+	atMostOnce, rerunnable bool
 }
 
 // run executes the job. It does not use app.withClient, because that method applies --timeout to
@@ -37,10 +42,11 @@ func (j *job) run(ctx context.Context) error {
 		return j.notGranted(err)
 	}
 	if receipt != nil {
-		if !j.quiet {
-			j.app.hint("skipped: %s %s has already succeeded", quoted(j.name), quoted(j.key))
-		}
+		j.skip(starting, c.Inbox())
 		return nil
+	}
+	if err := j.extendRetention(starting, c.Inbox()); err != nil {
+		return j.recordFailure(grant, supervise.NotStarted(exitUnavailable, err))
 	}
 	lease := &jobLease{grant: grant, duration: j.lease, renewed: requested}
 	if err := lease.renewIfDue(starting); err != nil {
@@ -55,10 +61,21 @@ func (j *job) run(ctx context.Context) error {
 }
 
 func (j *job) consumer(c *client.Client) *client.Consumer {
-	if j.atMostOnce {
-		return c.Consumer(j.name, client.WithLease(j.lease), client.WithExternal(0))
+	if j.rerunnable {
+		return c.Consumer(j.name, client.WithLease(j.lease))
 	}
-	return c.Consumer(j.name, client.WithLease(j.lease))
+	return c.Consumer(j.name, client.WithLease(j.lease), client.WithExternal(0))
+}
+
+// mayRetry reports whether the next invocation may repeat a run that did not succeed.
+func (j *job) mayRetry(result supervise.Result) bool {
+	switch {
+	case j.rerunnable || result.NotStarted:
+		return true
+	case j.atMostOnce:
+		return false
+	}
+	return !result.Interrupted() && result.Code != exitTimedOut
 }
 
 // message returns the inbox message for this run. The message omits the command line, which may
@@ -68,7 +85,7 @@ func (j *job) message() client.Message {
 }
 
 // recordSuccess marks the run as completed. It keeps trying even after --timeout has passed,
-// because the run may be repeated if its success is not recorded.
+// because a run whose success is not recorded becomes uncertain, or is repeated.
 func (j *job) recordSuccess(grant *client.Grant) error {
 	limit := j.app.timeout + j.lease
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -87,17 +104,17 @@ func (j *job) recordSuccess(grant *client.Grant) error {
 // returns the error that kvclient should exit with.
 func (j *job) recordFailure(grant *client.Grant, result supervise.Result) error {
 	if len(result.Survivors) > 0 {
-		return j.failed(result, fmt.Errorf("processes %v could not be killed; stop them before a retry", result.Survivors))
+		return j.failed(result, fmt.Errorf("processes %v could not be killed; stop them first", result.Survivors))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), j.app.timeout)
 	defer cancel()
 	reason := errors.New("the command " + result.Failure)
-	if result.NotStarted {
+	if j.mayRetry(result) {
 		reason = client.NotSent(reason)
 	}
 	err := grant.Abandon(ctx, reason)
-	if errors.Is(err, client.ErrUncertain) && !result.NotStarted {
-		err = nil // With --at-most-once, a failed run is supposed to become uncertain.
+	if errors.Is(err, client.ErrUncertain) && !j.mayRetry(result) {
+		err = nil // The run is supposed to become uncertain.
 	}
 	return j.failed(result, err)
 }

@@ -118,15 +118,30 @@ func (c *Command) Wait() Result {
 		return Result{Code: exitSignalBase + int(syscall.SIGKILL), Survivors: c.killOrphans(),
 			Failure: fmt.Sprintf("lost its supervisor process (%v)", c.supervisor.ProcessState)}
 	}
-	if result.Background {
-		time.Sleep(signalDelay)
-		select {
-		case sig := <-c.terminations:
-			return c.stopRemaining(sig.(syscall.Signal))
-		default:
+	switch {
+	case result.Background:
+		if sig, ok := c.awaitTermination(); ok {
+			return c.stopRemaining(sig)
+		}
+	case result.Failure != "" && !result.NotStarted && !result.Interrupted():
+		// A command that handles a signal can exit with any code.
+		if sig, ok := c.awaitTermination(); ok {
+			result.Terminated = true
+			result.Failure += fmt.Sprintf(" after signal %d (%[1]v)", sig)
 		}
 	}
 	return result
+}
+
+// awaitTermination returns the terminating signal that has arrived by the end of signalDelay.
+func (c *Command) awaitTermination() (sig syscall.Signal, ok bool) {
+	time.Sleep(signalDelay)
+	select {
+	case received := <-c.terminations:
+		return received.(syscall.Signal), true
+	default:
+		return 0, false
+	}
 }
 
 // stopRemaining stops the descendants of a command that exited with 0 after a terminating signal.

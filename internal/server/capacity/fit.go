@@ -11,6 +11,9 @@ import (
 // a minute, so they must not count as a sample of the cluster's workload.
 const BenchmarkConsumer = "kvclient bench"
 
+// JobRetention is how long "kvclient once" retains a job's keys, unless a retention was declared.
+const JobRetention = 3650 * day
+
 const (
 	// diskReserve is the fixed part of the free space below which a node warns.
 	diskReserve = 512 << 20

@@ -19,6 +19,10 @@ type inboxSize struct{ records, bytes uint64 }
 
 func sizeOf(u inbox.Usage) inboxSize { return inboxSize{u.Records, u.Bytes} }
 
+func (s inboxSize) minus(part inboxSize) inboxSize {
+	return inboxSize{s.records - min(s.records, part.records), s.bytes - min(s.bytes, part.bytes)}
+}
+
 // largestConsumers holds the highest record count and the highest byte count of any single
 // consumer, and the names of those consumers.
 type largestConsumers struct {
@@ -50,6 +54,7 @@ func (l *largestConsumers) consider(name string, size inboxSize) {
 
 // inboxUsage is the subset of [inbox.Inbox] methods that are needed to compute a projection.
 type inboxUsage interface {
+	Consumer(inbox.ConsumerKey) (*inbox.Consumer, bool)
 	ScopeUsage(inbox.Scope) inbox.Usage
 	Usages(func(inbox.ConsumerKey, inbox.Usage) bool)
 }
@@ -129,12 +134,30 @@ func newBaseline(box inboxUsage, at sampleTime) *baseline {
 
 func (b *baseline) project(box inboxUsage, window time.Duration) (p projection) {
 	user := sumsOf(box.ScopeUsage(inbox.ScopeUser)).growthSince(b.user, window)
+	eachConsumer(box, func(name string, u inbox.Usage) {
+		size := sumsOf(u).growthSince(b.consumers[name], window)
+		if isOccasionalJob(box, name, size, window) {
+			user = user.minus(size)
+			return
+		}
+		p.largest.consider(name, size)
+	})
 	p.http = sumsOf(box.ScopeUsage(inbox.ScopeHTTP)).growthSince(b.http, window)
 	p.total = inboxSize{user.records + p.http.records, user.bytes + p.http.bytes}
-	eachConsumer(box, func(name string, u inbox.Usage) {
-		p.largest.consider(name, sumsOf(u).growthSince(b.consumers[name], window))
-	})
 	return p
+}
+
+// isOccasionalJob reports whether a consumer's projected size rests on a few runs of a job.
+func isOccasionalJob(box inboxUsage, name string, projected inboxSize, window time.Duration) bool {
+	if projected.records == 0 {
+		return false
+	}
+	c, ok := box.Consumer(inbox.ConsumerKey{Scope: inbox.ScopeUser, Name: name})
+	if !ok {
+		return false
+	}
+	finished := float64(projected.records) * float64(window.Milliseconds()) / float64(c.Retention)
+	return isSmallJobSample(c, finished)
 }
 
 // projector computes projections. It keeps at most two baselines, half a window apart, because each

@@ -32,6 +32,10 @@ func newFakeInbox() *fakeInbox {
 	return f
 }
 
+func (f *fakeInbox) Consumer(k inbox.ConsumerKey) (*inbox.Consumer, bool) {
+	return &inbox.Consumer{ConsumerKey: k, Spans: inbox.Spans{Retention: uint64(time.Hour.Milliseconds())}}, true
+}
+
 func (f *fakeInbox) ScopeUsage(s inbox.Scope) inbox.Usage { return f.scopes[s] }
 
 func (f *fakeInbox) Usages(visit func(inbox.ConsumerKey, inbox.Usage) bool) {

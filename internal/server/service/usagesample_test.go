@@ -71,6 +71,37 @@ func TestPerCallerQuotasProduceWarningsAndRejectRequests(t *testing.T) {
 	})
 }
 
+func TestFewRunsOfAJobAreNotProjectedOverTenYears(t *testing.T) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
+		s, stop := watchedService(t, c, service.Identity{Placement: func() *kvoncev1.Sizing { return &kvoncev1.Sizing{} }})
+		defer stop()
+		tenYears := &kvoncev1.Spans{RetentionMs: uint64((3650 * 24 * time.Hour).Milliseconds())}
+		declare := &kvoncev1.InboxCall{Consumer: []byte("job"),
+			Kind: &kvoncev1.InboxCall_SetConsumer{SetConsumer: &kvoncev1.SetConsumer{Spans: tenYears}}}
+		out := c.Leader().Do(transport.Caller{}, unregistered(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: declare}}))
+		require.Equal(t, kvoncev1.Code_OK, out.Code, out.Message)
+
+		require.Equal(t, kvoncev1.Code_OK, processMessage(c, "orders", 0).Code)
+		for i := range 30 {
+			require.Equal(t, kvoncev1.Code_OK, processMessage(c, "job", i).Code)
+		}
+		for range 90 {
+			time.Sleep(time.Second)
+			require.Empty(t, s.Warnings())
+		}
+		status, err := s.Status(t.Context(), &kvoncev1.StatusRequest{})
+		require.NoError(t, err)
+		require.EqualValues(t, (14 * 24 * time.Hour).Milliseconds(), status.GetSizing().GetRetentionMs(),
+			"kvclient capacity must not plan for ten years")
+
+		for i := range 1000 {
+			require.Equal(t, kvoncev1.Code_OK, processMessage(c, "job", 30+i).Code)
+		}
+		time.Sleep(20 * time.Second)
+		require.Contains(t, warningsByName(s), "inbox_records_projected")
+	})
+}
+
 func TestWarningAppearsWhenCurrentRateWillExceedQuota(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		s, stop := watchedService(t, c, service.Identity{Placement: func() *kvoncev1.Sizing { return &kvoncev1.Sizing{} }})

@@ -33,7 +33,7 @@ func (x Inbox) ResumeAll(ctx context.Context) (Meta, error) {
 }
 
 // AllPaused reports whether consumers are paused by default, which is the case after
-// [Inbox.PauseAll] or a restore with --pause-consumers. Individual consumers may still have been
+// [Inbox.PauseAll], a restore or a recovery. Individual consumers may still have been
 // resumed; see [ConsumerSettings].
 func (x Inbox) AllPaused(ctx context.Context, options ...ReadOption) (bool, error) {
 	r, err := x.query(ctx, "consumers", options, consumersQuery("", &kvoncev1.ListConsumers{Limit: 1}))

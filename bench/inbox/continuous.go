@@ -128,7 +128,7 @@ func (s backupStore) restore(ctx context.Context, flags ...string) (p restoredPo
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	start := time.Now()
 	out, state, err := s.run(ctx, log.Writer(), append([]string{"restore", s.location, "--id=n1", "--data-dir=" + dir,
-		"--initial-cluster=n1=127.0.0.1:1", "--cluster-name=restored", "--pause-consumers"}, flags...)...)
+		"--initial-cluster=n1=127.0.0.1:1", "--cluster-name=restored"}, flags...)...)
 	if err != nil {
 		return p, err
 	}

@@ -58,7 +58,7 @@ func (c *cluster) restore(ctx context.Context, d dataset) (cost restoreCost, err
 // that it has started.
 func (c *cluster) startRestores(ctx context.Context) (started []*restoreProcess, err error) {
 	for _, n := range c.Nodes() {
-		p := &restoreProcess{cmd: exec.CommandContext(ctx, c.binary, "restore", "-",
+		p := &restoreProcess{cmd: exec.CommandContext(ctx, c.binary, "restore", "-", "--pause-consumers=false",
 			"--id="+n.ID(), "--data-dir="+n.DataDir(), "--initial-cluster="+memberList(c.Nodes()))}
 		p.cmd.Env = []string{} // Clear the environment, so that no KVNODE_ variable overrides a default setting.
 		p.cmd.Stdout, p.cmd.Stderr = &p.output, &p.output

@@ -136,7 +136,7 @@ func (m *maintenance) backup() []byte {
 func (m *maintenance) restorePaused(backup []byte, nodes ...int) {
 	for _, node := range nodes {
 		require.NoError(m.t, os.RemoveAll(m.dataDir(node)))
-		cmd := m.kvnode(node, "restore", "-", "--pause-consumers", m.initialCluster(nodes...))
+		cmd := m.kvnode(node, "restore", "-", m.initialCluster(nodes...))
 		cmd.Stdin = bytes.NewReader(backup)
 		require.NoError(m.t, cmd.Run())
 	}

@@ -57,7 +57,7 @@ func TestImportedRecordsLast(t *testing.T) {
 				old.wipe()
 			}
 			h.flags, s.endpoints = "--initial-cluster=n4="+h.raft, []string{h.client}
-			s.kvnode("restore @backup --id=n4 --data-dir=@n4 " + h.flags)
+			s.kvnode("restore @backup --pause-consumers=false --id=n4 --data-dir=@n4 " + h.flags)
 			h.start("")
 			require.Equal(t, "0 to import, 9000 found, 0 rejected\n", s.works("inbox import payments @keys --dry-run"))
 			s.shell("kvclient inbox export payments | cmp - before && kvclient once payments order-1 -- false")

@@ -44,11 +44,11 @@ func TestConsumersCanStartPausedOnDataFromOlderReleases(t *testing.T) {
 	}
 }
 
-// requirePausedStart runs a kvnode command with --pause-consumers. It then starts a node that uses
+// requirePausedStart runs a kvnode command that creates a cluster. It then starts a node that uses
 // the data directory dir and the addresses of node n.
 func requirePausedStart(u *inboxUser, n *localcluster.Node, dir string, command ...string) {
 	t, kvnode := u.t, clustertest.Build(u.t)
-	out, err := exec.Command(kvnode, append(command, "--pause-consumers", "--id=n1", "--data-dir="+dir)...).CombinedOutput()
+	out, err := exec.Command(kvnode, append(command, "--id=n1", "--data-dir="+dir)...).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	_, name, _ := strings.Cut(string(out), "(")
 	name, _, _ = strings.Cut(name, ")")

@@ -33,11 +33,3 @@ func TestHelpForOnceCommandStatesItsLimits(t *testing.T) {
 	require.Contains(t, help, "A retry repeats any partial effects")
 	require.Contains(t, help, "keys last ten years")
 }
-
-func TestShellWordQuoting(t *testing.T) {
-	for word, want := range map[string]string{
-		"2027-01-31T03:00": "2027-01-31T03:00", "a $b": "'a $b'", "it's": `'it'\''s'`, "\x1b[2J": "KEY", "\xff": "KEY",
-	} {
-		require.Equal(t, want, shellWord(word, "KEY"))
-	}
-}

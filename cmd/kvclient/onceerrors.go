@@ -2,11 +2,10 @@ package main
 
 import (
 	"errors"
-	"regexp"
 	"strings"
-	"unicode"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/cli/supervise"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -82,17 +81,6 @@ func (j *job) resolveAdvice() string {
 
 // identity returns the JOB and KEY arguments, formatted for a command line that the operator can
 // paste.
-func (j *job) identity() string { return shellWord(j.name, "JOB") + " " + shellWord(j.key, "KEY") }
-
-var plainShellWord = regexp.MustCompile(`^[\w./:@+-]+$`)
-
-// shellWord quotes s for a POSIX shell. It returns placeholder if s is not printable.
-func shellWord(s, placeholder string) string {
-	switch {
-	case plainShellWord.MatchString(s):
-		return s
-	case strings.ContainsFunc(s, func(r rune) bool { return r == unicode.ReplacementChar || !unicode.IsPrint(r) }):
-		return placeholder
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+func (j *job) identity() string {
+	return cli.ShellWord(j.name, "JOB") + " " + cli.ShellWord(j.key, "KEY")
 }

@@ -103,8 +103,8 @@ func TestRestoreSelectsAPointAndACluster(t *testing.T) {
 	c.addSegment()
 	c.addSegment()
 	for _, point := range []string{"--to-index=4", "--to-revision=3", "--to-time=2027-01-15 05:00:04.9 -0300"} {
-		c.requireRejected(2, "add --pause-consumers on every node", point)
-		require.Contains(t, c.restore(point, "--pause-consumers"), "index    4\ntime     2027-01-15T08:00:04.000Z\nrevision 3\n")
+		c.requireRejected(2, "remove --pause-consumers=false", point, "--pause-consumers=false")
+		require.Contains(t, c.restore(point), "index    4\ntime     2027-01-15T08:00:04.000Z\nrevision 3\n")
 	}
 	c.requireRejected(2, "must be a time with a zone", "--to-time=2027-01-15T08:00:04")
 	c.requireRejected(2, "--to-revision and --to-index cannot be combined", "--to-index=4", "--to-revision=3")
@@ -118,6 +118,19 @@ func TestRestoreSelectsAPointAndACluster(t *testing.T) {
 	c.requireRejected(1, "holds no backup of cluster cc", "--from-cluster=cc")
 	require.Equal(t, latest[:strings.Index(latest, "keys")], c.restore("--from-cluster=AA", "--to-revision=4")[:strings.Index(latest, "keys")],
 		"the new ID and digest do not depend on the base")
+}
+
+func TestRestorePausesConsumersIfTheBackupLacksItsLastSegments(t *testing.T) {
+	slow.Test(t)
+	t.Parallel()
+	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa})
+	c.addSegment()
+	for _, segment := range []string{c.addSegment(), c.addSegment()} {
+		require.NoError(t, os.Remove(segment))
+	}
+	for _, flags := range [][]string{nil, {"--cluster-name=clone"}} {
+		require.Contains(t, c.restore(flags...), "Then resume them:\n  kvclient inbox resume --all\n")
+	}
 }
 
 func TestSecondRestoreOfAPointNeedsANewToken(t *testing.T) {
@@ -167,8 +180,8 @@ func TestDamagedBackupIsListedVerifiedAndRestoredUpToTheHole(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, left)
 
-	c.requireRejected(1, "restore it with --to-index 3 --pause-consumers")
-	c.restore("--to-index", "3", "--pause-consumers")
+	c.requireRejected(1, "restore it with --to-index 3")
+	c.restore("--to-index", "3")
 }
 
 func listClusters(t require.TestingT, env []string, location string) []listingJSON {

@@ -134,8 +134,11 @@ per node, with the same backup and --initial-cluster, then start the nodes. The 
 requests once all of them have connected. If FILE is -, the backup is read from standard input.
 
 LOCATION is the directory or s3:// URL of a continuous backup. Its latest point is restored, unless
---to-time, --to-revision or --to-index selects an earlier one, which requires --pause-consumers.
+--to-time, --to-revision or --to-index selects an earlier one.
 Pass the --from-cluster and --to-index that the first restore prints to the others.
+
+The new cluster starts with all consumers paused, because it would repeat the messages and jobs that
+finished after the backup. The command prints how to resume them.
 
 The backup is verified as it is read, and a failed restore leaves no data. A directory that has
 data is rejected.
@@ -150,7 +153,8 @@ Usage:
 
 Stop and inspect every surviving node first: acknowledged writes that the chosen node lacks are
 lost. The new cluster keeps the name, data, users and settings, and Go clients switch to it
-automatically. Other nodes must join it with empty data directories.
+automatically. Other nodes must join it with empty data directories. Its consumers start paused, and
+the command prints how to resume them.
 
 The previous data is kept in a subdirectory of DIR. If the command is interrupted, run it again.
 `

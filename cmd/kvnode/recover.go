@@ -26,7 +26,7 @@ func (o *recoverOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&o.id, "id", "", "node `ID`; defaults to the one in the data directory")
 	fs.StringVar(&o.dir, "data-dir", "./kvonce-node", "data `directory` of the stopped node")
 	fs.BoolVar(&o.confirm, "confirm", false, "create a new cluster from this node; writes that it lacks are lost")
-	fs.BoolVar(&o.pauseConsumers, "pause-consumers", false, pauseConsumersUsage)
+	fs.BoolVar(&o.pauseConsumers, pauseFlag, true, pauseConsumersUsage)
 	configFlag(fs)
 	return fs
 }
@@ -56,7 +56,7 @@ func (m *Main) runRecover(args []string) error {
 	}
 	m.warnOfSplit(s)
 	switch {
-	case s.Alone && o.confirm && o.pauseConsumers && !s.State.Inbox().AllPaused():
+	case s.Alone && o.confirm && pauseWasRequested(fs) && !s.State.Inbox().AllPaused():
 		return errors.New("consumers were not paused: this node is already the only voter, so there is nothing to recover; " +
 			"stop the workers, start the node and run 'kvclient inbox pause --all'")
 	case s.Alone:
@@ -64,7 +64,7 @@ func (m *Main) runRecover(args []string) error {
 	case o.confirm:
 		m.out.Printf(recoveredText, s.Successor, s.ID, o.dir, o.dir, s.Successor)
 		m.reportForgotten(time.UnixMilli(int64(s.State.EntryWall())))
-		m.reportPause(o.pauseConsumers || s.State.Inbox().AllPaused())
+		m.reportPause(o.pauseConsumers || s.State.Inbox().AllPaused(), datadir.PausesOf(s.State))
 	default:
 		m.out.Printf(unconfirmedText, o.dir)
 	}
@@ -103,7 +103,7 @@ Nothing was changed. Run this command on every surviving node. Choose the node w
 the highest term, then the highest index. Writes acknowledged after that entry will be lost.
 Their message keys will be forgotten, so those messages can run again.
 Stop the other nodes, then run this on the chosen node only:
-  kvnode recover --data-dir %s --confirm --pause-consumers
+  kvnode recover --data-dir %s --confirm
 `
 
 const recoveredText = `

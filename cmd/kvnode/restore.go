@@ -32,6 +32,8 @@ type restoreOptions struct {
 	samePoint string      // the flags that select the restored point of a continuous backup
 	pointTime time.Time   // the time of that point
 	saved     nodeOptions // the flags that are only saved for the node
+	// dropSuccessors confirms a restore that leaves out the writes of a successor cluster.
+	dropSuccessors bool
 }
 
 func (o *restoreOptions) flags() *pflag.FlagSet {
@@ -43,7 +45,8 @@ func (o *restoreOptions) flags() *pflag.FlagSet {
 	fs.StringVar(&c.ClusterName, "cluster-name", "", "`name` of the new cluster; defaults to the old name, which lets Go clients follow the new cluster")
 	fs.StringVar(&o.Token, "cluster-token", "", "`text` that makes the cluster id unique; use the same value on all nodes, "+
 		"and a new one each time you restore the same point at the same addresses")
-	fs.BoolVar(&o.PauseConsumers, "pause-consumers", false, pauseConsumersUsage+"; use it on all nodes or none")
+	fs.BoolVar(&o.PauseConsumers, pauseFlag, true, pauseConsumersUsage+"; use the same value on all nodes. "+
+		"Passing it also confirms that the backup of a successor cluster is left out")
 	fs.StringVar(&c.LogStore, "log-store", "", "Raft log `store`: wal (the default) or boltdb")
 	cli.Enum(fs, "log-store", datadir.LogInWAL, datadir.LogInBolt)
 	nodeFlags := o.saved.flags()
@@ -61,6 +64,7 @@ func (o *restoreOptions) parse(fs *pflag.FlagSet, args, env []string) error {
 	if err := parse(fs, args, env); err != nil {
 		return err
 	}
+	o.dropSuccessors = pauseWasRequested(fs)
 	if fs.NArg() != 1 {
 		return usagef("kvnode restore takes one backup: a location, a file, or - for standard input")
 	}
@@ -93,7 +97,7 @@ func (m *Main) runRestore(ctx context.Context, args []string) error {
 	if err != nil {
 		return interruption(ctx, explainDiskFailure(err, o.config.DataDir, "--data-dir"))
 	}
-	m.printRestoreSummary(s.State, &o, fs.Lookup("config").Value.String())
+	m.printRestoreSummary(s, &o, fs.Lookup("config").Value.String())
 	if c := &o.saved.config; c.Backups.Dir == "" && c.ContinuousBackup.Location == "" {
 		m.out.Printf("Backups are off: a backup does not contain the old node's flags. Start the node with --backup-to or\n" +
 			"--backup-dir, and with --backup-recipient, --audit-log and the TLS flags if you used them.\n")
@@ -170,7 +174,7 @@ Otherwise stop every old node before you start the restored ones.
 `
 
 // printRestoreSummary prints a summary and the next steps.
-func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile string) {
+func (m *Main) printRestoreSummary(s *node.Restored, o *restoreOptions, configFile string) {
 	var start nodeOptions
 	rest := "..."
 	if configFile != "" {
@@ -191,7 +195,7 @@ func (m *Main) printRestoreSummary(s *fsm.State, o *restoreOptions, configFile s
 		m.out.Printf("Replace ... with the node's --listen-raft, --listen-client and --listen-http.\n")
 	}
 	m.out.Printf("Check that every node printed this digest. It covers the new cluster's ID, so it differs from the backup's digest.\n")
-	m.reportPause(s.Inbox().AllPaused())
+	m.reportPause(s.Inbox().AllPaused(), s.Pauses)
 	if s.Settings()[fsm.RequireTLS] != 0 && start.config.TLS.Certificate == "" {
 		m.out.Printf("The node needs a certificate because require_tls is 1: add --tls-cert, --tls-key and --tls-ca.\n")
 	}
@@ -207,14 +211,4 @@ func (m *Main) reportForgotten(after time.Time) {
 	m.out.Printf("\nThe new cluster lacks all writes after %s. It forgets the message keys and\n"+
 		"idempotency keys that were recorded since then, so those messages and requests can run again.\n",
 		after.UTC().Format(replay.TimeLayout))
-}
-
-const pauseConsumersUsage = "start with all inbox consumers paused, so that workers do not repeat lost work"
-
-func (m *Main) reportPause(paused bool) {
-	if paused {
-		m.out.Printf("Consumers are paused. Check the downstream systems, then run 'kvclient inbox resume --all'.\n")
-	} else {
-		m.out.Printf("Consumers are not paused (--pause-consumers): workers may repeat external side effects at once.\n")
-	}
 }

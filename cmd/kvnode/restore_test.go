@@ -107,8 +107,9 @@ func TestSubcommandsAcceptNodeConfigFile(t *testing.T) {
 		_, out, errs := runMain(nil, args...)
 		require.Contains(t, out+errs, want)
 	}
-	requireOutput("every client has full access", "restore", saved, "--config", config)
+	requireOutput("every client has full access", "restore", saved, "--config", config, "--pause-consumers=false")
 	requireOutput("n1 of cluster", "recover", "--config", config)
+	requireOutput("nothing to recover. Start it", "recover", "--config", config, "--confirm")
 	requireOutput("consumers were not paused", "recover", "--config", config, "--confirm", "--pause-consumers")
 	requireOutput("cannot reach a node in data directory "+data, "admin", "state", "--config", config)
 	requireOutput("cluster-name: shop # flags.yaml", "config", "show", "--id=n1", "--data-dir", data)

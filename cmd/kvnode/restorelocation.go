@@ -75,7 +75,7 @@ func (r *pointRestore) load(ctx context.Context, newArchive replay.NewArchive) (
 		return nil, err
 	}
 	if len(r.options.source.history) > 0 && !r.options.PauseConsumers {
-		return nil, usagef("--history forgets the message keys of the other history; add --pause-consumers on every node")
+		return nil, usagef("--history forgets the message keys of the other history; remove --pause-consumers=false")
 	}
 	if r.catalog, err = r.catalog.Follow(ctx, r.options.source.history, newArchive); err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func (r *pointRestore) requirePause(partial bool) error {
 		return nil
 	}
 	return usagef("the backup continues after this point, up to index %d, so messages that finished later would run again; "+
-		"add --pause-consumers on every node", r.catalog.Stored)
+		"remove --pause-consumers=false", r.catalog.Stored)
 }
 
 func onlyCluster(catalogs []*replay.Catalog) (*replay.Catalog, error) {

@@ -57,10 +57,10 @@ func (m *Main) checkSuccessors(ctx context.Context, r *pointRestore, restored *f
 	}
 	slices.SortFunc(s.relatives, func(a, b replay.Relative) int { return b.End.Compare(a.End) })
 	for _, c := range s.relatives {
-		if c.Successor && !r.options.PauseConsumers {
+		if c.Successor && !r.options.dropSuccessors {
 			return usagef("%v. This restore would forget its message keys, so those messages would run again. If it took "+
 				"over, restore its backup with --from-cluster %s. If it is only a clone, or you want the earlier point, "+
-				"add --pause-consumers on every node", c, c.Cluster)
+				"confirm that with --pause-consumers on every node", c, c.Cluster)
 		}
 		m.eprintf("warning: %v; this restore leaves out its writes and message keys\n", c)
 	}

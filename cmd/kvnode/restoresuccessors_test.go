@@ -36,6 +36,7 @@ func TestLeavingOutASuccessorNeedsAPause(t *testing.T) {
 
 	second := c.restoredAs(0xbb, c.location)
 	c.requireRejected(2, "--from-cluster bb00", "--from-cluster=aa", "--cluster-token=2")
+	c.requireRejected(2, "confirm that with --pause-consumers", "--from-cluster=aa", "--pause-consumers=false")
 	require.Contains(t, c.restore("--from-cluster=aa", "--pause-consumers"),
 		"lacks all writes after 2027-01-15T08:00:03.000Z. It forgets the message keys")
 	c.restore("--from-cluster=bb")
@@ -82,18 +83,18 @@ func TestRestoreAsksWhichHistory(t *testing.T) {
 	staging.addBase()
 	c.requireRejected(1, "two histories")
 	c.requireVerifies(1, "two histories", "--max-age=1h")
-	c.restore("--to-index=1", "--pause-consumers")
+	c.restore("--to-index=1")
 
 	_, out, _ := runMain(nil, "backup", "list", c.location)
 	names := regexp.MustCompile(`\S+\.log`).FindAllString(out, -1)
 	require.Len(t, names, 2)
 	c.requireVerifies(0, "2 keys", "--history", names[0])
 	c.requireVerifies(0, "1 keys", "--history", names[1])
-	c.requireRejected(2, "add --pause-consumers", "--history", names[0])
-	first := c.restore("--history", names[0], "--pause-consumers")
+	c.requireRejected(2, "remove --pause-consumers=false", "--history", names[0], "--pause-consumers=false")
+	first := c.restore("--history", names[0])
 	require.Contains(t, first, "keys     2")
 	samePoint := strings.Fields(regexp.MustCompile(`--from-cluster .*`).FindString(first))
-	require.Equal(t, newClusterLine.FindString(first), newClusterLine.FindString(c.restore(append(samePoint, "--pause-consumers")...)))
+	require.Equal(t, newClusterLine.FindString(first), newClusterLine.FindString(c.restore(samePoint...)))
 }
 
 func TestVerifyNamesTheSuccessorOfAReplacedCluster(t *testing.T) {

@@ -50,7 +50,7 @@ func (b *backupRun) destroyAndRestore(ctx context.Context) error {
 		if err := os.RemoveAll(n.DataDir()); err != nil {
 			return err
 		}
-		if index, err = b.restore(ctx, b.bucket.Location(), n); err != nil {
+		if index, err = b.restore(ctx, b.bucket.Location(), n, keepConsumersRunning); err != nil {
 			return &fault.Misbehaviour{Text: "failed to restore the latest point: " + err.Error()}
 		}
 	}

@@ -119,7 +119,7 @@ func (o *operator) restoreNode(ctx context.Context, n *cluster.Node, members []*
 	}
 	o.Note(n, "restored from the backup")
 	out, err := exec.CommandContext(ctx, o.Today, "restore", o.backup, "--id", n.ID(), "--data-dir", n.DataDir(),
-		"--initial-cluster", strings.Join(list, ","), "--cluster-token", o.token).CombinedOutput()
+		"--initial-cluster", strings.Join(list, ","), "--cluster-token", o.token, keepConsumersRunning).CombinedOutput()
 	if err != nil {
 		return &fault.Misbehaviour{Text: fmt.Sprintf("failed to restore %s: %v: %s", n.ID(), err, out)}
 	}

@@ -100,6 +100,9 @@ func (r *Run) rebuildFrom(ctx context.Context, survivor *cluster.Node) error {
 	return r.recordDigestsWhileIdle(ctx)
 }
 
+// keepConsumersRunning lets the workloads continue in a restored or recovered cluster at once.
+const keepConsumersRunning = "--pause-consumers=false"
+
 // loseAll takes a backup and restores it into empty data directories. Clients are cut off during
 // the backup, so that the backup contains all acknowledged writes.
 func loseAll(ctx context.Context, r *Run) error {
@@ -131,7 +134,8 @@ func loseAll(ctx context.Context, r *Run) error {
 		if err := os.RemoveAll(n.DataDir()); err != nil {
 			return err
 		}
-		out, err := exec.CommandContext(ctx, r.Today, "restore", file, "--id", n.ID(), "--data-dir", n.DataDir(), "--initial-cluster", strings.Join(list, ",")).CombinedOutput()
+		out, err := exec.CommandContext(ctx, r.Today, "restore", file, "--id", n.ID(), "--data-dir", n.DataDir(),
+			"--initial-cluster", strings.Join(list, ","), keepConsumersRunning).CombinedOutput()
 		if err != nil {
 			return &fault.Misbehaviour{Text: fmt.Sprintf("failed to restore the backup: %v: %s", err, out)}
 		}
@@ -195,7 +199,8 @@ func (r *Run) recover(ctx context.Context, n *cluster.Node, flags ...string) (st
 	if slices.Contains(flags, "--confirm") {
 		r.Recorder.Event(history.Event{Type: history.Rebuilt})
 	}
-	out, err := exec.CommandContext(ctx, r.Today, append([]string{"recover", "--data-dir", n.DataDir()}, flags...)...).CombinedOutput()
+	args := append([]string{"recover", "--data-dir", n.DataDir(), keepConsumersRunning}, flags...)
+	out, err := exec.CommandContext(ctx, r.Today, args...).CombinedOutput()
 	if err != nil {
 		return "", &fault.Misbehaviour{Text: fmt.Sprintf("failed to recover %s: %v: %s", n.ID(), err, out)}
 	}

@@ -117,7 +117,8 @@ func (c *cluster) backUpAndRestore(t *testing.T) {
 	c.kill(t, c.members...)
 	for _, n := range c.members {
 		require.NoError(t, os.RemoveAll(n.DataDir()))
-		restore := exec.Command(c.programs.Node, "restore", backup, "--id="+n.ID(), "--data-dir="+n.DataDir(), c.initialCluster())
+		restore := exec.Command(c.programs.Node, "restore", backup, "--id="+n.ID(), "--data-dir="+n.DataDir(), c.initialCluster(),
+			"--pause-consumers=false")
 		output, err := restore.CombinedOutput()
 		require.NoError(t, err, "%s", output)
 	}

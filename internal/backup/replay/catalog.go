@@ -207,7 +207,7 @@ func (e *unreachableError) Error() string {
 	if lacksKey(e.cause) {
 		the = "Only if that key is lost, the"
 	}
-	return fmt.Sprintf("%v. %s last reachable point is %v; restore it with --to-index %d --pause-consumers",
+	return fmt.Sprintf("%v. %s last reachable point is %v; restore it with --to-index %d",
 		e.cause, the, e.last, e.last.Index)
 }
 

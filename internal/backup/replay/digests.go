@@ -16,7 +16,7 @@ type digestError struct {
 }
 
 func (e *digestError) Error() string {
-	return fmt.Sprintf("%v. The last verified point is %v; restore it with --to-index %d --pause-consumers, "+
+	return fmt.Sprintf("%v. The last verified point is %v; restore it with --to-index %d, "+
 		"or accept the replayed state with --ignore-digests", e.mismatch, e.verified, e.verified.Index)
 }
 

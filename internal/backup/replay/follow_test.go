@@ -100,7 +100,7 @@ func TestDisputedHistoryMustBeChosen(t *testing.T) {
 	production, staging := forked(t)
 	name := staging.ship(6, 9)
 	production.dispute(name)
-	production.requireStopsAt(latest, 5, "two histories", "did not write", "--history "+path.Base(name)+" --pause-consumers")
+	production.requireStopsAt(latest, 5, "two histories", "did not write", "--history "+path.Base(name)+"")
 	staging.requireFollows(9, name)
 
 	require.NoError(t, production.store.Delete(t.Context(), name))

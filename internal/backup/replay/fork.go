@@ -29,7 +29,7 @@ func (f *Fork) Error() string {
 	if len(f.Objects) == 1 {
 		return fmt.Sprintf("this cluster has two histories, and the backup may hold a copy's: a node reported that its "+
 			"cluster did not write %[1]s. If that node was the copy, the stored history is the original's; restore all of "+
-			"it with --history %[1]s --pause-consumers. Otherwise, restore a point before the fork, and check its data, "+
+			"it with --history %[1]s. Otherwise, restore a point before the fork, and check its data, "+
 			"because the fork may precede that object", f.Objects[0])
 	}
 	return fmt.Sprintf("the backup holds two histories of this cluster, probably because a copy of its data directories "+

@@ -201,7 +201,7 @@ func (w *world) requireFails(target Target, phrases ...string) {
 // restorable.
 func (w *world) requireStopsAt(target Target, index uint64, phrases ...string) {
 	w.t.Helper()
-	w.requireFails(target, append(phrases, fmt.Sprintf("--to-index %d --pause-consumers", index))...)
+	w.requireFails(target, append(phrases, fmt.Sprintf("--to-index %d", index))...)
 	w.requireRestores(toIndex(index), index)
 }
 

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/replica/archive"
 	"github.com/kvonce/kvonce/internal/server/cluster"
 	"github.com/kvonce/kvonce/internal/server/datadir"
 )
@@ -13,6 +14,8 @@ import (
 // Restored is the initial state of a restored cluster.
 type Restored struct {
 	*fsm.State
+	// Pauses describes the consumers as they were in the backup.
+	Pauses    datadir.Pauses
 	addresses []string // where nodes of the old cluster may still run
 }
 
@@ -32,9 +35,18 @@ func RestoreFrom(from datadir.Source, c Config, o datadir.RestoreOptions) (*Rest
 	if err := cmp.Or(c.validateDataDir(), c.validateCluster()); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
+	var pauses datadir.Pauses
+	load := from.Load
+	from.Load = func(newArchive func() (archive.Store, error)) (*fsm.State, error) {
+		s, err := load(newArchive)
+		if err == nil {
+			pauses = datadir.PausesOf(s)
+		}
+		return s, err
+	}
 	s, addresses, err := datadir.Restore(from, datadir.Target{
 		Path: c.DataDir, ID: c.ID, LogStore: c.LogStore, ClusterName: c.ClusterName, Peers: c.InitialCluster, RestoreOptions: o})
-	return &Restored{s, addresses}, err
+	return &Restored{State: s, Pauses: pauses, addresses: addresses}, err
 }
 
 // OldNodes describes the running nodes that use the same cluster name as the restored cluster but

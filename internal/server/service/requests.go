@@ -137,6 +137,9 @@ func (q *requestHandler) respond(claim access.Claim, r *fsm.Result) *kvoncev1.Re
 // respondInto overwrites out, so that a batch can reuse it.
 func (q *requestHandler) respondInto(out *kvoncev1.Response, claim access.Claim, r *fsm.Result) *kvoncev1.Response {
 	responseInto(out, r)
+	if out.Paused && q.replica.View().Inbox().AllPaused() {
+		out.Message = allPausedMessage
+	}
 	q.addClusterLimits(out.GetCommand().GetInbox())
 	if r.Replayed || isDuplicate(out.GetCommand().GetInbox().GetStatus()) {
 		q.duplicates.Add(1)

@@ -53,7 +53,7 @@ func TestBackupFromEarlierReleaseCanBeRestored(t *testing.T) {
 // restore restores the backup that the arguments select, and returns the new data directory.
 func restore(t *testing.T, source ...string) string {
 	dir := filepath.Join(clustertest.TempDir(t), "restored")
-	cmd := exec.Command(clustertest.Build(t), append([]string{"restore", "--id=n1", "--data-dir=" + dir,
+	cmd := exec.Command(clustertest.Build(t), append([]string{"restore", "--id=n1", "--data-dir=" + dir, "--pause-consumers=false",
 		"--initial-cluster=n1=" + freeport.Address(freeport.Block(t)+2)}, source...)...)
 	cmd.Env = slices.DeleteFunc(os.Environ(), isKvonceEnv)
 	out, err := cmd.CombinedOutput()

@@ -1,0 +1,26 @@
+package datadir
+
+import (
+	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/inbox"
+)
+
+// Pauses lists a state's consumers by whether they are paused. Pausing all consumers erases that
+// difference, so a restore or recovery reports it to the operator.
+type Pauses struct {
+	Paused, Running []string
+}
+
+// PausesOf returns the pauses of s, in the order of the consumers' names.
+func PausesOf(s *fsm.State) (p Pauses) {
+	box := s.Inbox()
+	box.Consumers(inbox.ConsumerKey{Scope: inbox.ScopeUser}, func(c *inbox.Consumer) bool {
+		if box.Paused(c.ConsumerKey) {
+			p.Paused = append(p.Paused, c.Name)
+		} else {
+			p.Running = append(p.Running, c.Name)
+		}
+		return true
+	})
+	return p
+}

@@ -13,7 +13,7 @@ const lockName = "lock"
 
 func (k kvonce) watch(ctx context.Context, prefix string, started func(), received func(int)) error {
 	first := true
-	for batch, err := range k.Watch(ctx, prefix, client.WatchPrefix(), client.WatchProgress(), client.WatchWithoutReset()) {
+	for batch, err := range k.Watch(ctx, prefix, client.WatchPrefix(), client.WatchProgress()) {
 		switch {
 		case err != nil:
 			return err

@@ -71,7 +71,7 @@ func (e *queueEntry) awaitAccess(ctx context.Context, err error) error {
 // only shrink.
 func (e *queueEntry) watchPredecessors(ctx context.Context) error {
 	start := e.ahead[0]
-	changes := e.owner.Watch(ctx, start, WatchUntil(e.key+"\x00"), WatchAfter(e.revision), WatchWithoutReset(),
+	changes := e.owner.Watch(ctx, start, WatchUntil(e.key+"\x00"), WatchAfter(e.revision),
 		WatchCluster(hex.EncodeToString(e.lifetime.incarnation)), WatchHeartbeat(e.owner.config.ttl/4))
 	for batch, err := range changes {
 		if err != nil {

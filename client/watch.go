@@ -61,7 +61,8 @@ type WatchBatch struct {
 //
 // The watch starts when the iteration does, at the cluster's current revision unless [WatchAfter]
 // is given. It resumes automatically after a disconnect. If no node has the changes that it needs,
-// or the cluster was restored, it yields a batch with Reset set and lists the keys again.
+// or the cluster was restored, it fails with [ErrHistoryGone]. With [WatchWithListing] or
+// [WatchWithReset], it instead yields a batch with Reset set and lists the keys again.
 //
 // The iteration ends with an [*Error] when ctx is done, the client is closed, access is denied or
 // the request is invalid. Leaving the loop ends the watch too. A watch needs no client

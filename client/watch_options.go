@@ -19,7 +19,7 @@ const (
 type WatchOption func(*watchOptions)
 
 type watchOptions struct {
-	prefix, listing, noReset, progress, forHolder bool
+	prefix, listing, reset, noReset, progress, forHolder bool
 
 	end       *string
 	after     *uint64
@@ -39,16 +39,21 @@ func WatchAfter(revision uint64) WatchOption { return func(o *watchOptions) { o.
 
 // WatchCluster specifies which cluster the revision passed to [WatchAfter] came from. Pass the
 // ClusterID of the batch that had that revision. Revisions are specific to a cluster, so store both
-// values if the position must outlive the process. With this option, the watch resets after a
-// restore, and fails with [ErrWrongCluster] on any other cluster.
+// values if the position must outlive the process. With this option, the watch treats a
+// restore as missing changes, and fails with [ErrWrongCluster] on any other cluster.
 func WatchCluster(id string) WatchOption { return func(o *watchOptions) { o.cluster = id } }
 
 // WatchWithListing starts with a consistent listing of the existing keys, followed by every later
-// change. It cannot be combined with [WatchAfter].
+// change. It implies [WatchWithReset], and cannot be combined with [WatchAfter].
 func WatchWithListing() WatchOption { return func(o *watchOptions) { o.listing = true } }
 
-// WatchWithoutReset makes the watch fail with [ErrHistoryGone] when changes are missing, instead of
-// listing the keys again. If the initial listing is interrupted, it still restarts, with Reset set.
+// WatchWithReset makes the watch list its keys again when changes are missing, instead of failing
+// with [ErrHistoryGone]. It suits a cache that resumes with [WatchAfter]. The caller must discard
+// its state at a batch with Reset set, because the deletions in the gap never arrive.
+func WatchWithReset() WatchOption { return func(o *watchOptions) { o.reset = true } }
+
+// WatchWithoutReset makes even a watch with a listing fail with [ErrHistoryGone] when changes are
+// missing. If the initial listing is interrupted, it still restarts, with Reset set.
 func WatchWithoutReset() WatchOption { return func(o *watchOptions) { o.noReset = true } }
 
 // WatchHeartbeat sets how often the node reports progress while nothing changes. The range is 250
@@ -74,7 +79,7 @@ func (c *Client) newWatcher(key string, options []WatchOption) (*watcher, error)
 		return nil, invalidField("watch", problem)
 	}
 	w := &watcher{c: c, op: "watch", start: key, end: o.rangeEnd(key), heartbeat: o.heartbeat,
-		noReset: o.noReset, progress: o.progress, forHolder: o.forHolder}
+		resets: o.resets(), progress: o.progress, forHolder: o.forHolder}
 	if cluster, _ := hex.DecodeString(o.cluster); len(cluster) > 0 {
 		w.cluster = string(cluster)
 	}
@@ -95,6 +100,8 @@ func (o *watchOptions) problem(key string) string {
 		return "WatchPrefix and WatchUntil cannot be combined"
 	case o.listing && o.after != nil:
 		return "WatchAfter and WatchWithListing cannot be combined: a listing is always at the current revision"
+	case o.reset && o.noReset:
+		return "WatchWithReset and WatchWithoutReset cannot be combined"
 	case o.end != nil && *o.end != "" && *o.end <= key:
 		return "the end of the range must be greater than its start, or empty for no upper bound"
 	case o.heartbeat < minWatchHeartbeat || o.heartbeat > maxWatchHeartbeat:
@@ -104,6 +111,9 @@ func (o *watchOptions) problem(key string) string {
 	}
 	return ""
 }
+
+// resets reports whether the caller is prepared for a listing in place of missing changes.
+func (o *watchOptions) resets() bool { return o.reset || (o.listing && !o.noReset) }
 
 func (o *watchOptions) rangeEnd(key string) string {
 	switch {

@@ -21,12 +21,12 @@ var errWatchDone = errors.New("the watch is done")
 // consumer's goroutine, so a slow consumer causes no buffering beyond the stream's flow control
 // window.
 type watcher struct {
-	c                 *Client
-	op                string
-	start, end        string
-	heartbeat         time.Duration
-	noReset, progress bool
-	keysOnly          bool
+	c                *Client
+	op               string
+	start, end       string
+	heartbeat        time.Duration
+	resets, progress bool
+	keysOnly         bool
 	// forHolder reports that the watch only hastens what the reads of a lock holder would show.
 	forHolder bool
 	// lostNode reports that the last stream ended for a reason other than its credentials.
@@ -206,14 +206,13 @@ func (w *watcher) receive(ctx context.Context, s *watchStream) (*watchFrame, err
 	return f, err
 }
 
-// reset handles missing history: the watch lists its keys again, or fails if WatchWithoutReset is
-// set.
+// reset handles missing history: the watch fails, or lists its keys again if it resets.
 func (w *watcher) reset(reason string) error {
 	w.lacking = nil
 	if w.mode != kvoncev1.WatchRequest_AFTER_REVISION {
 		return nil // there is no position to lose
 	}
-	if w.noReset {
+	if !w.resets {
 		return w.fail(wireCode(kvoncev1.Code_HISTORY_GONE), reason+"; list the keys again")
 	}
 	w.c.config.log.Debug("watch reset", "reason", reason)

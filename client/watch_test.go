@@ -23,12 +23,13 @@ func TestWatchRejectsInvalidOptions(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		c := f.open()
 		for want, options := range map[string][]WatchOption{
-			"WatchPrefix and WatchUntil":      {WatchPrefix(), WatchUntil("z")},
-			"WatchAfter and WatchWithListing": {WatchAfter(0), WatchWithListing()},
-			"greater than its start":          {WatchUntil("k")},
-			"invalid heartbeat 1ms":           {WatchHeartbeat(time.Millisecond)},
-			"invalid heartbeat 1h":            {WatchHeartbeat(time.Hour)},
-			`invalid cluster ID "abcd"`:       {WatchCluster("abcd")},
+			"WatchPrefix and WatchUntil":           {WatchPrefix(), WatchUntil("z")},
+			"WatchAfter and WatchWithListing":      {WatchAfter(0), WatchWithListing()},
+			"WatchWithReset and WatchWithoutReset": {WatchWithReset(), WatchWithoutReset()},
+			"greater than its start":               {WatchUntil("k")},
+			"invalid heartbeat 1ms":                {WatchHeartbeat(time.Millisecond)},
+			"invalid heartbeat 1h":                 {WatchHeartbeat(time.Hour)},
+			`invalid cluster ID "abcd"`:            {WatchCluster("abcd")},
 		} {
 			require.ErrorContains(t, watchInBackground(t.Context(), t, c, options...).fails(ErrInvalid), want)
 		}
@@ -89,7 +90,7 @@ func TestWatchRestartsAnInterruptedListing(t *testing.T) {
 
 func TestWatchTriesEveryNodeBeforeAReset(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
-		w := f.watch(WatchAfter(3))
+		w := f.watch(WatchAfter(3), WatchWithReset())
 		f.next("n1").welcome().reject(kvoncev1.Code_HISTORY_GONE)
 		f.next("n2").resume(3).reject(kvoncev1.Code_HISTORY_GONE)
 		f.next("n3").welcome().reject(kvoncev1.Code_NOT_READY)
@@ -105,9 +106,9 @@ func TestWatchTriesEveryNodeBeforeAReset(t *testing.T) {
 	})
 }
 
-func TestWatchFailsOnMissingHistoryIfResetIsDisabled(t *testing.T) {
+func TestWatchWithoutAListingFailsOnMissingHistory(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
-		w := f.watch(WatchAfter(3), WatchWithoutReset())
+		w := f.watch(WatchAfter(3))
 		for range 3 {
 			f.any().resume(3).reject(kvoncev1.Code_HISTORY_GONE)
 		}
@@ -115,11 +116,31 @@ func TestWatchFailsOnMissingHistoryIfResetIsDisabled(t *testing.T) {
 	})
 }
 
+func TestWatchWithAListingResetsUnlessThatIsDisabled(t *testing.T) {
+	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
+		w := f.watch(WatchWithListing(), WatchWithoutReset())
+		loseHistory := func() {
+			f.any().list(3).puts(3).reject(kvoncev1.Code_HISTORY_GONE)
+			w.yields("3 reset listing")
+			for range 2 {
+				f.any().resume(3).reject(kvoncev1.Code_HISTORY_GONE)
+			}
+		}
+		loseHistory()
+		w.fails(ErrHistoryGone)
+
+		w = f.watch(WatchWithListing())
+		loseHistory()
+		f.any().list(9).puts(9, "a")
+		w.yields("9 reset listing a")
+	})
+}
+
 // If a node installs a snapshot while a watch is starting, it rejects the watch, even if the watch
 // has no position to resume from.
 func TestWatchWithoutAPositionRetriesWhenHistoryIsMissing(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
-		w := f.watch(WatchWithoutReset(), WatchProgress())
+		w := f.watch(WatchProgress())
 		for range 3 {
 			f.any().welcome().reject(kvoncev1.Code_HISTORY_GONE)
 		}
@@ -131,7 +152,7 @@ func TestWatchWithoutAPositionRetriesWhenHistoryIsMissing(t *testing.T) {
 func TestWatchFollowsARestoredCluster(t *testing.T) {
 	withWatchNodes(t, func(t *testing.T, f *watchNodes) {
 		c := f.open()
-		w := watchInBackground(t.Context(), t, c)
+		w := watchInBackground(t.Context(), t, c, WatchWithReset())
 		f.next("n1").start(9).end(errDisconnect)
 		call := f.next("n2")
 		require.Equal(t, watchedCluster, string(call.Hello.Incarnation))
@@ -142,7 +163,7 @@ func TestWatchFollowsARestoredCluster(t *testing.T) {
 		watchInBackground(t.Context(), t, c, WatchAfter(4))
 		require.Equal(t, successor, string(f.any().resume(4).Hello.Incarnation), "later watches expect the new cluster")
 
-		w = watchInBackground(t.Context(), t, c, WatchAfter(2), WatchWithoutReset(),
+		w = watchInBackground(t.Context(), t, c, WatchAfter(2),
 			WatchCluster(hex.EncodeToString([]byte(watchedCluster))))
 		call = f.any()
 		require.Equal(t, watchedCluster, string(call.Hello.Incarnation))

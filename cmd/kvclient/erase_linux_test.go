@@ -103,7 +103,7 @@ func eraseLeavesCopies(t *testing.T, s *site) {
 
 	readName()
 	require.Contains(t, s.works("inbox get debits "+personalOrder), personalValue)
-	require.Contains(t, s.works("watch --prefix customers/42/ --after 0 --count 1 --no-reset"), personalValue)
+	require.Contains(t, s.works("watch --prefix customers/42/ --after 0 --count 1"), personalValue)
 	s.kvnode("admin snapshot --data-dir @n1")
 	s.eventually(func(t *assert.CollectT) {
 		audit, err := os.ReadFile(s.path("audit.log"))

@@ -17,9 +17,10 @@ var watchCommand = &command{
 	details: `Each line has the revision, the type (put, delete or expire), the key and the value, separated by
 tabs. A listing of the existing keys starts with a line of type reset, and ends with one of type
 listed. With -o json, each line is a batch.
-The watch resumes after a disconnect; --timeout limits only its start.`,
+The watch resumes after a disconnect; --timeout limits only its start. If changes are missing, it
+exits with 4, or with --list or --reset lists the keys again.`,
 	examples: "kvclient watch config/color\nkvclient watch --prefix config/ --list\n" +
-		"kvclient watch --prefix orders/ --after 42 --no-reset -o json\n",
+		"kvclient watch --prefix orders/ --after 42 -o json\n",
 	minArgs: 1, maxArgs: 1,
 	prepare: func(fs *pflag.FlagSet) runner {
 		f := &watchFlags{set: fs}
@@ -34,11 +35,11 @@ The watch resumes after a disconnect; --timeout limits only its start.`,
 }
 
 type watchFlags struct {
-	set                             *pflag.FlagSet
-	prefix, list, noReset, progress bool
-	until, cluster                  string
-	after, count                    uint64
-	heartbeat                       time.Duration
+	set                                    *pflag.FlagSet
+	prefix, list, reset, noReset, progress bool
+	until, cluster                         string
+	after, count                           uint64
+	heartbeat                              time.Duration
 }
 
 func (f *watchFlags) define() {
@@ -48,7 +49,8 @@ func (f *watchFlags) define() {
 	fs.Uint64Var(&f.after, "after", 0, "start with the first change after this `revision` instead of now")
 	fs.StringVar(&f.cluster, "cluster-id", "", "`ID` of the cluster that --after refers to, to detect a restore")
 	fs.BoolVar(&f.list, "list", false, "start with a consistent listing of the existing keys")
-	fs.BoolVar(&f.noReset, "no-reset", false, "exit with 4 instead of listing the keys again when changes are missing")
+	fs.BoolVar(&f.reset, "reset", false, "list the keys again when changes are missing, even without --list")
+	fs.BoolVar(&f.noReset, "no-reset", false, "exit with 4 when changes are missing, even with --list")
 	fs.BoolVar(&f.progress, "progress", false, "also print the revision at the start and with each heartbeat")
 	fs.DurationVar(&f.heartbeat, "heartbeat", 10*time.Second, "how often an idle node must respond, 250ms to 1m")
 	fs.Uint64Var(&f.count, "count", 0, "exit after this `number` of changes, but first print the rest of the last transaction; 0 for no limit")
@@ -60,6 +62,8 @@ func (f *watchFlags) check(key string) error {
 		return usagef("--prefix and --until cannot be combined")
 	case f.list && f.set.Changed("after"):
 		return usagef("--list and --after cannot be combined: a listing is always at the current revision")
+	case f.reset && f.noReset:
+		return usagef("--reset and --no-reset cannot be combined")
 	case f.cluster != "" && !f.set.Changed("after"):
 		return usagef("--cluster-id requires --after")
 	case !f.prefix && !until:
@@ -80,6 +84,7 @@ func (f *watchFlags) options() []client.WatchOption {
 	add(f.set.Changed("until"), client.WatchUntil(f.until))
 	add(f.set.Changed("after"), client.WatchAfter(f.after))
 	add(f.list, client.WatchWithListing())
+	add(f.reset, client.WatchWithReset())
 	add(f.noReset, client.WatchWithoutReset())
 	return options
 }

@@ -91,9 +91,12 @@ func TestWatchCommand(t *testing.T) {
 	require.Less(t, time.Since(began), 55*time.Second, "the command exited only when it printed the next heartbeat")
 
 	b.mustRun(strings.Repeat("v", 40<<10), "put", "large", "-")
-	r := b.run("", "watch", "large", "--after=4", "--no-reset")
+	r := b.run("", "watch", "large", "--after=4", "--count=1")
 	require.Equal(t, exitRejected, r.code)
 	require.Contains(t, r.stderr, "HISTORY_GONE")
+	w = b.startWatch("large", "--after=4", "--reset")
+	w.expectLines("5\treset")
+	require.Equal(t, exitUsage, b.run("", "watch", "large", "--reset", "--no-reset").code)
 
 	w = b.startWatch("idle", "--list")
 	w.expectLines("5\treset", "5\tlisted")

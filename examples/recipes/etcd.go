@@ -31,7 +31,7 @@ func Subscribe(ctx context.Context, c *client.Client, prefix string) ([]client.K
 	if err != nil {
 		return nil, nil, err
 	}
-	watch := c.Watch(ctx, prefix, client.WatchPrefix(), client.WatchAfter(page.Revision), client.WatchWithoutReset())
+	watch := c.Watch(ctx, prefix, client.WatchPrefix(), client.WatchAfter(page.Revision))
 	changes := make(chan []client.Event)
 	go func() {
 		defer close(changes)

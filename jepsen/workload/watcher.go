@@ -106,7 +106,8 @@ func (w *watcher) options() []client.WatchOption {
 	add(r.Listing, client.WatchWithListing())
 	add(r.After > 0, client.WatchAfter(r.After))
 	add(r.After > 0 && w.cluster != "", client.WatchCluster(w.cluster))
-	add(r.NoReset, client.WatchWithoutReset())
+	add(!r.Listing && !r.NoReset, client.WatchWithReset())
+	add(r.Listing && r.NoReset, client.WatchWithoutReset())
 	add(!w.quiet, client.WatchProgress())
 	return options
 }

@@ -214,7 +214,7 @@ func testWatchReset(e *env) {
 		p.always(watchRoute, asIfRestored)
 		return c.startWatch(options.with(object{"prefix": e.key("")}))
 	}
-	resetting, strict := start(object{}), start(object{"reset": false})
+	resetting, strict := start(object{"reset": true}), start(object{})
 	existing := e.write(e.key("a"), large)
 	strict.failsWith(failure{Code: "HISTORY_GONE", Status: http.StatusGone})
 	require.Equal(e, []string{existing}, resetting.awaitListing())

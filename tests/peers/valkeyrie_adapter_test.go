@@ -117,7 +117,7 @@ func (s valkeyrieStore) Watch(ctx context.Context, key string, _ *store.ReadOpti
 	go func() {
 		defer close(out)
 		send(ctx, out, s.pair(r.KeyValue))
-		for batch := range s.c.Watch(ctx, s.root+key, client.WatchAfter(r.Revision)) {
+		for batch := range s.c.Watch(ctx, s.root+key, client.WatchAfter(r.Revision), client.WatchWithReset()) {
 			for _, e := range batch.Events {
 				send(ctx, out, s.pair(e.KeyValue))
 			}
@@ -140,7 +140,8 @@ func (s valkeyrieStore) WatchTree(ctx context.Context, dir string, _ *store.Read
 	go func() {
 		defer close(out)
 		send(ctx, out, slices.Collect(maps.Values(tree)))
-		for batch, err := range s.c.Watch(ctx, s.root+dir, client.WatchPrefix(), client.WatchAfter(page.Revision)) {
+		watch := s.c.Watch(ctx, s.root+dir, client.WatchPrefix(), client.WatchAfter(page.Revision), client.WatchWithReset())
+		for batch, err := range watch {
 			if s.apply(tree, batch); err == nil && !batch.More {
 				send(ctx, out, slices.Collect(maps.Values(tree)))
 			}

@@ -142,27 +142,32 @@ func TestWatchSendsEventIDsOnlyAtResumePoints(t *testing.T) {
 		"changes c1-7 a b c", "changes c1-8 " + hostile}, dispatched(t, node.get("prefix=&list")))
 }
 
-func TestWatchResetsWhenItCannotResume(t *testing.T) {
+func TestWatchThatCannotResumeResetsOnlyIfAskedTo(t *testing.T) {
 	for name, first := range map[string]*kvoncev1.WatchResponse{
 		"lost history":       failing(kvoncev1.Code_HISTORY_GONE),
 		"other cluster":      {Incarnation: []byte{0xc2}, Revision: 7},
 		"revision in future": failing(kvoncev1.Code_INVALID_ARGUMENT),
 	} {
-		node := script(frames{first}, frames{opening(5), listed(5, false)})
-		require.Equal(t, []string{"reset listing", "listing c1-5 k"}, dispatched(t, node.get("key=k", "Last-Event-ID: c1-7")), name)
-		require.Equal(t, kvoncev1.WatchRequest_LIST_AND_FOLLOW, node.requests[1].mode)
-		require.Equal(t, http.StatusGone, script(frames{first}).get("key=k&reset=false", "Last-Event-ID: c1-7").Code, name)
+		for _, query := range []string{"key=k&list", "key=k&reset", "key=k&after=3&reset=true"} {
+			node := script(frames{first}, frames{opening(5), listed(5, false)})
+			require.Equal(t, []string{"reset listing", "listing c1-5 k"}, dispatched(t, node.get(query, "Last-Event-ID: c1-7")), name)
+			require.Equal(t, kvoncev1.WatchRequest_LIST_AND_FOLLOW, node.requests[1].mode)
+		}
+		for _, query := range []string{"key=k", "key=k&after=3", "key=k&list&reset=false"} {
+			node := script(frames{first}, frames{opening(5), listed(5, false)})
+			require.Equal(t, http.StatusGone, node.get(query, "Last-Event-ID: c1-7").Code, name)
+		}
 	}
 }
 
 func TestMidStreamWatchFailureCausesErrorEventOrReset(t *testing.T) {
 	behind := frames{opening(1), failing(kvoncev1.Code_HISTORY_GONE)}
 	require.Equal(t, []string{"start c1-1", "reset listing", "listing listing k"},
-		dispatched(t, script(behind, frames{opening(5), listed(5, true)}).get("key=k")))
-	require.Equal(t, []string{"start c1-1", "failure c1-1"}, dispatched(t, script(behind).get("key=k&reset=false")))
+		dispatched(t, script(behind, frames{opening(5), listed(5, true)}).get("key=k&reset")))
+	require.Equal(t, []string{"start c1-1", "failure c1-1"}, dispatched(t, script(behind).get("key=k")))
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_HISTORY_GONE, kvoncev1.Code_NOT_ALLOWED} {
 		split := frames{opening(1), deletions(1, true, "a"), failing(code)}
-		require.Equal(t, []string{"start c1-1"}, dispatched(t, script(split).get("key=k")), "half a transaction is discarded")
+		require.Equal(t, []string{"start c1-1"}, dispatched(t, script(split).get("key=k&reset")), "half a transaction is discarded")
 	}
 }
 

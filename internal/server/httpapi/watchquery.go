@@ -40,7 +40,7 @@ func (r *request) watchQuery() (*watchQuery, *problem.Details) {
 	list, after := parameter(r, "list", false, parseFlag), parameter(r, "after", 0, parseUnsigned)
 	q := &watchQuery{
 		request: &kvoncev1.WatchRequest{Start: start, End: end, HeartbeatMs: uint32(heartbeat)},
-		follow:  parameter(r, "follow", true, parseFlag), reset: parameter(r, "reset", true, parseFlag),
+		follow:  parameter(r, "follow", true, parseFlag), reset: parameter(r, "reset", list, parseFlag),
 	}
 	switch p = cmp.Or(p, r.invalid); {
 	case p != nil:

@@ -17,11 +17,11 @@ func TestBugW1IdleWatchResumesAfterItsStartRevisionIsCompacted(t *testing.T) {
 	c := startForWatches(t, 1, smallHistory)
 	var link cuttableLink
 	k, watching := c.open(), c.open(link.option())
-	w := pullWatch(t, watching, "a", client.WatchWithoutReset(), client.WatchProgress(), client.WatchHeartbeat(250*time.Millisecond))
+	w := pullWatch(t, watching, "a", client.WatchProgress(), client.WatchHeartbeat(250*time.Millisecond))
 	start := w.next().Revision
 	for last := displaceHistory(t, k); w.next().Revision < last; {
 	}
-	pullWatch(t, k, "a", client.WatchAfter(start), client.WatchWithoutReset()).fails(client.ErrHistoryGone)
+	pullWatch(t, k, "a", client.WatchAfter(start)).fails(client.ErrHistoryGone)
 	link.cut()
 	putSized(t, k, "a", 1)
 	w.expect("put a")
@@ -34,7 +34,8 @@ func TestBugW2SlowWatcherGetsAResetInsteadOfAGap(t *testing.T) {
 	c := startForWatches(t, 1, smallHistory)
 	k := c.open()
 	start := putSized(t, k, "a", 1)
-	slow, fast := pullWatch(t, k, "a", client.WatchProgress()), pullWatch(t, k, "a", client.WatchAfter(start))
+	slow := pullWatch(t, k, "a", client.WatchProgress(), client.WatchWithReset())
+	fast := pullWatch(t, k, "a", client.WatchAfter(start))
 	require.Equal(t, start, slow.next().Revision)
 	var last uint64
 	for range 80 { // writes about twice as much data as the slow watcher's flow control window holds
@@ -67,7 +68,7 @@ func TestBugW3DeleteEventAtStartOfHistoryIsDelivered(t *testing.T) {
 	// The filler values get smaller as the history fills up, so that the oldest retained revision
 	// approaches the revision of the delete in small steps.
 	for history.Stats().OldestRevision <= before {
-		w := pullWatch(t, k, "a", client.WatchAfter(before), client.WatchWithoutReset())
+		w := pullWatch(t, k, "a", client.WatchAfter(before))
 		b, err, _ := w.pull()
 		if err != nil {
 			require.ErrorIs(t, err, client.ErrHistoryGone)
@@ -76,7 +77,7 @@ func TestBugW3DeleteEventAtStartOfHistoryIsDelivered(t *testing.T) {
 		require.Equal(t, client.Event{Type: client.EventDelete, KeyValue: client.KeyValue{Key: "a", ModRevision: before + 1}}, b.Events[0])
 		putSized(t, k, "filler", max(1, (smallHistory-history.Stats().HistoryBytes)/3))
 	}
-	pullWatch(t, k, "a", client.WatchAfter(before), client.WatchWithoutReset()).fails(client.ErrHistoryGone)
+	pullWatch(t, k, "a", client.WatchAfter(before)).fails(client.ErrHistoryGone)
 }
 
 // After a restart, a watch at the compacted revision missed one of its deletes (etcd #19179).
@@ -97,6 +98,6 @@ func TestBugW4WatchMissesNoDeletesAcrossSnapshotAndRestart(t *testing.T) {
 	require.NoError(t, c.halt(m))
 	c.start(m)
 
-	pullWatch(t, k, "a", client.WatchAfter(before), client.WatchWithoutReset()).fails(client.ErrHistoryGone)
-	pullWatch(t, k, "a", client.WatchAfter(first.Revision), client.WatchWithoutReset()).expect("delete a2", "delete a3")
+	pullWatch(t, k, "a", client.WatchAfter(before)).fails(client.ErrHistoryGone)
+	pullWatch(t, k, "a", client.WatchAfter(first.Revision)).expect("delete a2", "delete a3")
 }

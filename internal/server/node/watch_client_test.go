@@ -129,7 +129,7 @@ func TestWatchAcrossARestore(t *testing.T) {
 	put("a/kept")
 	file := m.backup(t)
 	put("a/lost")
-	w, strict := pullWatch(t, reader, "a/", client.WatchWithListing()), pullWatch(t, reader, "a/", client.WatchAfter(1), client.WatchWithoutReset())
+	w, strict := pullWatch(t, reader, "a/", client.WatchWithListing()), pullWatch(t, reader, "a/", client.WatchAfter(1))
 	w.expect("reset", "put a/kept", "put a/lost")
 	position := strict.next()
 
@@ -138,7 +138,8 @@ func TestWatchAcrossARestore(t *testing.T) {
 	put("a/new")
 	w.expect("reset", "put a/kept", "put a/new")
 	strict.fails(client.ErrHistoryGone)
-	pullWatch(t, c.open(), "a/", client.WatchAfter(position.Revision), client.WatchCluster(position.ClusterID)).
+	pullWatch(t, c.open(), "a/", client.WatchAfter(position.Revision), client.WatchCluster(position.ClusterID),
+		client.WatchWithReset()).
 		expect("reset", "put a/kept", "put a/new")
 
 	restore(file, "unrelated")
@@ -223,7 +224,7 @@ func TestWatchAvoidsANodeThatInstalledASnapshot(t *testing.T) {
 	} {
 		reader, err := client.Open(t.Context(), test.endpoints)
 		require.NoError(t, err)
-		pullWatch(t, reader, "a/", client.WatchAfter(before)).expect(test.want...)
+		pullWatch(t, reader, "a/", client.WatchAfter(before), client.WatchWithReset()).expect(test.want...)
 		require.NoError(t, reader.Close(testContext(t)))
 	}
 }

@@ -45,6 +45,8 @@ var store = section{
 			goClient("TestLabeledCallRunsOnce"), allSDKs("idempotency key")),
 		row("A watch resumes after a disconnect without missing a change.",
 			goClient("TestWatchYieldsOnlyWholeRevisions"), pythonAndTypeScript("watch cut connections"), javaHasNoWatches),
+		row("A watch that has lost changes fails, unless it asked for a listing or a reset.",
+			goClient("TestWatchWithoutAListingFailsOnMissingHistory"), pythonAndTypeScript("watch reset"), javaHasNoWatches),
 		row("Locks are granted in order, with increasing fencing tokens.",
 			goClient("TestLockIsGrantedInArrivalOrder"), pythonAndTypeScript("lock queue"), javaHasNoWatches),
 		row("You can replace the token in a file without a restart.",

@@ -98,15 +98,25 @@ def test_tries_other_nodes_before_a_reset(take):
 
 def test_resets_when_no_node_has_the_history(take):
     nodes = Nodes(stream(start(1)), GONE, GONE, GONE, stream(RESET, listing("a", 9, more=True), listing("b", 9)))
-    assert [(b.reset, b.listing, b.more) for b in take(nodes, 2, key="k")] == [(True, True, True), (False, True, False)]
+    batches = take(nodes, 2, key="k", reset=True)
+    assert [(b.reset, b.listing, b.more) for b in batches] == [(True, True, True), (False, True, False)]
     assert "list" in nodes.requests[-1].url.params
     assert resume_points(nodes)[-1] is None
+
+
+def test_a_watch_with_a_listing_resets_unless_that_is_disabled(take):
+    def nodes():
+        return Nodes(stream(RESET, listing("a", 9)), GONE, GONE, GONE, stream(RESET, listing("b", 10)))
+
+    assert [batch.reset for batch in take(nodes(), 2, key="k", listing=True)] == [True, True]
+    with pytest.raises(kvonce.KvonceError, match="HISTORY_GONE"):
+        take(nodes(), 2, key="k", listing=True, reset=False)
 
 
 def test_lost_history_is_an_error_without_reset_even_if_a_node_is_down(take, monkeypatch):
     monkeypatch.setattr(kvonce._store.watch, "_HISTORY_GRACE", 0)
     with pytest.raises(kvonce.KvonceError, match="HISTORY_GONE"):
-        take(Nodes(GONE, GONE, REFUSED), 1, key="k", after=1, reset=False)
+        take(Nodes(GONE, GONE, REFUSED), 1, key="k", after=1)
 
 
 def test_an_interrupted_listing_starts_again(kind):

@@ -66,15 +66,24 @@ timedTest("a watch tries other nodes before a reset", async () => {
 timedTest("a watch resets when no node has the history", async () => {
   const relisted = open(RESET, listing("a", true), listing("b", false));
   const { client, requests } = scripted(ending(start(1)), gone, gone, gone, relisted);
-  const batches = await take(2, client.watch({ key: "k" }));
+  const batches = await take(2, client.watch({ key: "k", reset: true }));
   assert.equal(batches.map(({ reset, more }) => `${reset} ${more}`).join(), "true true,false false");
   assert.match(requests.at(-1).path, /&list$/);
   assert.equal(resumePoints(requests).at(-1), undefined);
 });
 
+timedTest("a watch with a listing resets unless that is disabled", async () => {
+  const watch = (options) => {
+    const { client } = scripted(ending(RESET, listing("a", false)), gone, gone, gone, open(RESET, listing("b", false)));
+    return take(2, client.watch({ key: "k", listing: true, ...options }));
+  };
+  assert.equal((await watch({})).map(({ reset }) => reset).join(), "true,true");
+  assert.equal((await failure(watch({ reset: false }))).code, "HISTORY_GONE");
+});
+
 timedTest("lost history is an error without reset, even if a node is down", async () => {
   const { client } = scripted(gone, gone, down);
-  assert.equal((await failure(take(1, client.watch({ key: "k", after: 1, reset: false })))).code, "HISTORY_GONE");
+  assert.equal((await failure(take(1, client.watch({ key: "k", after: 1 })))).code, "HISTORY_GONE");
 });
 
 timedTest("a watch leaves a silent node", async () => {

@@ -127,7 +127,8 @@ export class Place {
     const intervalMs = this.#registration.ttlMs / READS_PER_TTL;
     const changed = new AbortController();
     const range = { start: ahead ?? this.key, end: `${this.key}\0` };
-    void awaitChange(this.#access, { ...range, after: this.#revision, heartbeatMs: intervalMs }, changed);
+    // A reset ends the wait at once, whereas an error would end it only after a delay.
+    void awaitChange(this.#access, { ...range, after: this.#revision, reset: true, heartbeatMs: intervalMs }, changed);
     for (let delayMs = intervalMs; await this.term.pause(delayMs, changed.signal); ) {
       const [last, sent] = [changed.signal.aborted, now()];
       if (await this.#readQueue().catch(asKvonceError)) {

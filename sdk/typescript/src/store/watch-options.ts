@@ -24,7 +24,7 @@ export interface WatchOptions extends RangeOptions {
   after?: Integer | undefined;
   /** Starts with a consistent listing. */
   listing?: boolean | undefined;
-  /** With false, lost history throws `HISTORY_GONE` instead of starting a new listing. */
+  /** Whether lost history starts a new listing, instead of throwing `HISTORY_GONE`. Default: `listing`. */
   reset?: boolean | undefined;
   /** 250 to 60,000. A node is left after twice this plus 1 s of silence. Default: 5,000. */
   heartbeatMs?: number | undefined;
@@ -55,7 +55,7 @@ export function planWatch(options: WatchOptions, follow: boolean): WatchPlan {
     path: `/v1/watch?${keysQuery(options)}&heartbeat=${heartbeatMs}ms&reset=false${follow ? "" : "&follow=false"}`,
     start: startQuery(options),
     follow,
-    reset: optional("reset", options.reset, checkBoolean) ?? true,
+    reset: optional("reset", options.reset, checkBoolean) ?? options.listing === true,
     progress: optional("progress", options.progress, checkBoolean) ?? false,
     silenceMs: 2 * heartbeatMs + 1000,
   };

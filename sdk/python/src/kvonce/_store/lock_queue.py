@@ -111,7 +111,10 @@ class Place:
         """Read the queue periodically, until the key or the one directly ahead of it changes."""
         registration, key, ahead, changed = self._registration, self.key.encode(), self._ahead, Latch()
         delay = interval = registration.ttl / _READS_PER_TTL
-        options = WatchOptions(start=ahead or key, end=key + b"\0", after=self._revision, heartbeat=max(interval, 0.25))
+        # A reset ends the wait at once, whereas an error would end it only after a delay.
+        options = WatchOptions(
+            start=ahead or key, end=key + b"\0", after=self._revision, reset=True, heartbeat=max(interval, 0.25)
+        )
         stop = registration.owner.background.await_change(options, changed)
         try:
             while (yield from self.term.pause(delay, changed)):

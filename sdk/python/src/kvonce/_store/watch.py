@@ -37,7 +37,8 @@ class WatchOptions(TypedDict, total=False):
         end: The exclusive end of the range. By default it has no upper bound.
         after: Start with the changes after this revision, instead of the current one.
         listing: Start with a consistent listing.
-        reset: With False, lost history raises HISTORY_GONE instead of starting a new listing.
+        reset: Whether lost history starts a new listing, instead of raising HISTORY_GONE. The default
+            is the value of `listing`.
         heartbeat: 0.25 to 60 s (default 5). A node is left after twice this plus 1 s of silence.
         progress: Also yield batches without events: the start, and heartbeats.
         timeout: Bounds only the start. After that, the watch reconnects indefinitely.
@@ -79,7 +80,7 @@ class WatchState:
             raise invalid(f"heartbeat must be from 0.25 to 60 seconds, not {heartbeat}")
         self._query = f"{_keys_query(key, options)}&heartbeat={round(heartbeat * 1000)}ms&reset=false"
         self._start = _start_query(options) + ("" if follow else "&follow=false")
-        self._reset = to_flag("reset", options.get("reset", True))
+        self._reset = to_flag("reset", options.get("reset", options.get("listing", False)))
         self._progress = to_flag("progress", options.get("progress", False))
         self._cluster, self._follow = cluster, follow
         self._headers = httpx.Headers()  # the credentials of the current connection

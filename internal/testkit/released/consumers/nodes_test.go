@@ -61,6 +61,24 @@ func TestCurrentClientWorksWithNodesOfLastRelease(t *testing.T) {
 	finishJob()
 	finishMessage()
 	checkJobWaitsWhileStopped(f, old.Client)
+	checkInterruptedJobs(f, old.Client)
+}
+
+// checkInterruptedJobs checks a job whose machines run different versions of kvclient.
+func checkInterruptedJobs(f *fixture, kvclient string) {
+	const killed = "kill -KILL $$"
+	old := func(key, script string) *exec.Cmd {
+		cmd := f.once(key, script)
+		cmd.Path = kvclient
+		return cmd
+	}
+	f.requireExit(137, f.once("uncertain", killed))
+	f.requireExit(6, old("uncertain", "true"))
+
+	// With the changelog's upgrade step, the job repeats as it did before.
+	f.requireExit(137, old("repeated", killed))
+	f.requireExit(137, f.once("repeated", killed, "--rerunnable"))
+	f.requireExit(0, old("repeated", "true"))
 }
 
 // checkJobWaitsWhileStopped checks that the last release's kvclient reports a stopped job as in progress.

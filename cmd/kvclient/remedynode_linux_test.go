@@ -103,6 +103,7 @@ func TestCorruptArchiveRemedies(t *testing.T) {
 			h.wipe()
 			s.kvnode("restore @backup --id n1 --data-dir @n1 --initial-cluster n1=" + h.raft)
 			h.start("")
+			s.works("inbox resume --all")
 			process(h, `"duplicate"`)
 		},
 	})

@@ -97,3 +97,16 @@ func TestExpiringClientsShareTheRemovalBudget(t *testing.T) {
 	w.apply(&Entry{})
 	require.Len(t, w.events(), 3)
 }
+
+func TestReadsMarkEphemeralKeys(t *testing.T) {
+	w := worldAt(t, FeatureLevel)
+	w.run(opCommand(put("a", "permanent")))
+	w.request(1, w.register(1), 1, 1, opCommand(Op{Kind: PutEphemeral, Key: []byte("b"), Value: []byte("v")}))
+
+	require.False(t, w.read("a").Ephemeral)
+	require.True(t, w.read("b").Ephemeral)
+	page, _ := w.s.ReadRange(nil, nil, 0, true)
+	require.Equal(t, []bool{false, true}, []bool{page[0].Ephemeral, page[1].Ephemeral})
+	page, _ = w.s.ReadReverse(nil, nil, 1, true)
+	require.True(t, page[0].Ephemeral)
+}

@@ -467,5 +467,5 @@ func (s *State) write(key string, old *record, value []byte, deadline uint64) *A
 
 func (s *State) readRange(o *Op, out *OpResult) {
 	out.Page = true
-	out.Keys, out.More = s.page(s.keys.ascending(string(o.Key), string(o.End)), o.Limit, o.KeysOnly)
+	out.Keys, out.More = s.page(s.keys.ascending(string(o.Key), string(o.End)), o.Limit, o.KeysOnly, record.keyValue)
 }

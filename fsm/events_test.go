@@ -176,6 +176,9 @@ func requireListing(t require.TestingT, s *State, want map[string]string) {
 	}
 	require.True(t, maps.Equal(want, listed), "events gave %v, but the state is %v", want, listed)
 	page, _ := s.ReadRange(nil, nil, 0, false)
+	for i := range page {
+		page[i].Ephemeral = false // A watch's listing has only the fields of its events.
+	}
 	require.Equal(t, page, slices.Collect(s.Listing("", "", false)))
 }
 

@@ -17,7 +17,9 @@ func (k *keyspace) descending(start, end string) iter.Seq[record] {
 
 // page returns the first unexpired records, up to limit keys and the cluster's page size. It
 // returns at least one key if there is any.
-func (s *State) page(records iter.Seq[record], limit uint64, keysOnly bool) (page []KeyValue, more bool) {
+func (s *State) page(
+	records iter.Seq[record], limit uint64, keysOnly bool, convert func(record, uint64) KeyValue,
+) (page []KeyValue, more bool) {
 	if maxKeys := s.settings[PageKeys]; limit == 0 || limit > maxKeys {
 		limit = maxKeys
 	}
@@ -34,7 +36,7 @@ func (s *State) page(records iter.Seq[record], limit uint64, keysOnly bool) (pag
 		if full && len(page) > 0 {
 			return page, true
 		}
-		page = append(page, r.keyValue(s.time))
+		page = append(page, convert(r, s.time))
 	}
 	return page, false
 }

@@ -108,7 +108,7 @@ func (r *record) exists() bool { return r.version > 0 }
 func (r *record) expired(now uint64) bool { return r.deadline != 0 && r.deadline <= now }
 
 // keyValue converts the record to the KeyValue that a read returns.
-func (r *record) keyValue(now uint64) KeyValue {
+func (r record) keyValue(now uint64) KeyValue {
 	kv := KeyValue{
 		Key:            []byte(r.key),
 		Value:          append([]byte(nil), r.value...), // nil if the value is empty
@@ -120,5 +120,12 @@ func (r *record) keyValue(now uint64) KeyValue {
 	if expires {
 		kv.TTL = r.deadline - now
 	}
+	return kv
+}
+
+// keyValueForRead is like keyValue, but also sets [KeyValue.Ephemeral].
+func (r record) keyValueForRead(now uint64) KeyValue {
+	kv := r.keyValue(now)
+	kv.Ephemeral = ownerOf(r.deadline) != 0
 	return kv
 }

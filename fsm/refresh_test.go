@@ -57,7 +57,8 @@ func TestPutKeepTTLNeverOutlivesItsKey(t *testing.T) {
 	op.Previous = true
 	a := w.run(txn(nil, op))
 	require.Equal(t, "1", string(a.Ops[0].Keys[0].Value))
-	require.Equal(t, KeyValue{[]byte("s"), []byte("2"), 1, 2, 2, 400}, w.read("s"))
+	want := KeyValue{Key: []byte("s"), Value: []byte("2"), CreateRevision: 1, ModRevision: 2, Version: 2, TTL: 400}
+	require.Equal(t, want, w.read("s"))
 	require.Equal(t, []string{"put s"}, w.lastEvents())
 
 	w.time += 400 // The key has expired, but is removed only after the command.

@@ -238,7 +238,8 @@ func stateWithAllRecordKinds(t testing.TB) *State {
 		message(messageCall(inbox.Process, "m1", "y"))} {
 		require.Equal(t, NoFailure, w.run(c).Failure)
 	}
-	require.Equal(t, inbox.Stats{Records: 1, Consumers: 1, Entities: 1, Letters: 1, Completed: 1, Fence: 1, Bytes: w.s.inbox.Stats().Bytes}, w.s.inbox.Stats())
+	require.Equal(t, inbox.Stats{Records: 1, Consumers: 1, Entities: 1, Letters: 1, WaitingLetters: 1, Completed: 1, Fence: 1,
+		Bytes: w.s.inbox.Stats().Bytes}, w.s.inbox.Stats())
 	require.Equal(t, 1, w.s.clients.Tombstones())
 	require.Equal(t, 1, w.s.clients.Answers())
 	return w.s

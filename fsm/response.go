@@ -101,6 +101,9 @@ type KeyValue struct {
 	CreateRevision, ModRevision, Version uint64
 	// TTL is the remaining cluster time in milliseconds, or 0 if the key does not expire.
 	TTL uint64
+	// Ephemeral reports that a client owns the key. The encoding of responses has no place for it, so
+	// only the reads of a [State] set it, and no command does.
+	Ephemeral bool
 }
 
 func failed(f Failure, limit uint64, detail string) *Answer {

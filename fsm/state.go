@@ -130,7 +130,7 @@ func (s *State) Read(key []byte) (KeyValue, bool) {
 	if !r.exists() {
 		return KeyValue{}, false
 	}
-	return r.keyValue(s.time), true
+	return r.keyValueForRead(s.time), true
 }
 
 // ValueSize returns the length of a key's value without copying it, or 0 if the key does not exist.
@@ -139,13 +139,13 @@ func (s *State) ValueSize(key []byte) int { return len(s.keys.get(string(key), s
 // ReadRange returns a page of the keys in [start, end). An empty end means unbounded, and limit 0
 // means a full page.
 func (s *State) ReadRange(start, end []byte, limit uint64, keysOnly bool) (page []KeyValue, more bool) {
-	return s.page(s.keys.ascending(string(start), string(end)), limit, keysOnly)
+	return s.page(s.keys.ascending(string(start), string(end)), limit, keysOnly, record.keyValueForRead)
 }
 
 // ReadReverse is like [State.ReadRange], but returns the last keys of the range, in descending
 // order.
 func (s *State) ReadReverse(start, end []byte, limit uint64, keysOnly bool) (page []KeyValue, more bool) {
-	return s.page(s.keys.descending(string(start), string(end)), limit, keysOnly)
+	return s.page(s.keys.descending(string(start), string(end)), limit, keysOnly, record.keyValueForRead)
 }
 
 // Expirable reports whether the state holds anything that can expire. If it does, cluster time must

@@ -36,6 +36,7 @@ type Inbox struct {
 	finishedBytes  uint64
 	latest         finishedTotal
 	retried        int       // the number of dead letters with Retried set
+	waitingLetters uint64    // the number of dead letters that wait for an operator
 	lastLoaded     Key       // the last KindRecord of a snapshot, to check their order
 	cachedConsumer *Consumer // most recently used consumer, or nil
 }
@@ -290,6 +291,9 @@ func (b *Inbox) trackLetter(d *DeadLetter) {
 	if d.Retried {
 		b.retried++
 	}
+	if d.Waiting() {
+		b.waitingLetters++
+	}
 	if d.Redrive != "" {
 		enqueue(b, b.expiring.letters, d)
 	}
@@ -303,6 +307,9 @@ func (b *Inbox) untrackLetter(d *DeadLetter) {
 	b.unpinEntity(d.ConsumerKey, d.Entity)
 	if d.Retried {
 		b.retried--
+	}
+	if d.Waiting() {
+		b.waitingLetters--
 	}
 	if d.Redrive != "" {
 		dequeue(b, b.expiring.letters, d)

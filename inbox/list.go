@@ -94,6 +94,8 @@ type Stats struct {
 	InProgress, Completed, Released, Uncertain, Stale, Dead uint64
 	// Stopped counts the stopped messages, with or without a record.
 	Stopped uint64
+	// WaitingLetters counts the dead letters for which [DeadLetter.Waiting] is true.
+	WaitingLetters uint64
 	// Fence is the last fencing token issued.
 	Fence uint64
 }
@@ -105,5 +107,6 @@ func (b *Inbox) Stats() Stats {
 		Letters: uint64(b.letters.Len()), Bytes: b.bytes, Fence: b.fence, Stopped: uint64(b.stops.Len()),
 		InProgress: b.counts[InProgress], Completed: b.counts[Completed], Released: b.counts[Released],
 		Uncertain: b.counts[Uncertain], Stale: b.counts[Stale], Dead: b.counts[Dead],
+		WaitingLetters: b.waitingLetters,
 	}
 }

@@ -9,9 +9,11 @@ import "slices"
 // it.
 
 // open reports whether the dead letter waits for a retry.
-func (d *DeadLetter) open() bool {
-	return d.retryable() && !d.Retried && d.Redrive == "" && d.ReplacedBy == ""
-}
+func (d *DeadLetter) open() bool { return d.retryable() && d.Waiting() }
+
+// Waiting reports whether the dead letter waits for an operator, who has not retried, redriven or
+// replaced it.
+func (d *DeadLetter) Waiting() bool { return !d.Retried && d.Redrive == "" && d.ReplacedBy == "" }
 
 // keyLetters returns the dead letters of the call's key that match, or none below feature level 4.
 func (x *call) keyLetters(match func(*DeadLetter) bool) []*DeadLetter {

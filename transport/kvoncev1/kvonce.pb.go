@@ -5369,7 +5369,9 @@ type KeyValue struct {
 	ModRevision    uint64                 `protobuf:"varint,4,opt,name=mod_revision,json=modRevision,proto3" json:"mod_revision,omitempty"`
 	Version        uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	// The remaining TTL, in cluster time; 0 for no expiry.
-	TtlMs         uint64 `protobuf:"varint,6,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	TtlMs uint64 `protobuf:"varint,6,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	// The key is deleted when its client closes or expires. Only a Read reports this.
+	Ephemeral     bool `protobuf:"varint,7,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5444,6 +5446,13 @@ func (x *KeyValue) GetTtlMs() uint64 {
 		return x.TtlMs
 	}
 	return 0
+}
+
+func (x *KeyValue) GetEphemeral() bool {
+	if x != nil {
+		return x.Ephemeral
+	}
+	return false
 }
 
 // Registered describes the client that Register created or, on a retry, found.
@@ -12960,14 +12969,15 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x06length\x18\x03 \x01(\x04R\x06length\x12/\n" +
 	"\bprevious\x18\x04 \x01(\v2\x13.kvonce.v1.KeyValueR\bprevious\x12%\n" +
 	"\x03kvs\x18\x05 \x03(\v2\x13.kvonce.v1.KeyValueR\x03kvs\x12\x12\n" +
-	"\x04more\x18\x06 \x01(\bR\x04more\"\xaf\x01\n" +
+	"\x04more\x18\x06 \x01(\bR\x04more\"\xcd\x01\n" +
 	"\bKeyValue\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12'\n" +
 	"\x0fcreate_revision\x18\x03 \x01(\x04R\x0ecreateRevision\x12!\n" +
 	"\fmod_revision\x18\x04 \x01(\x04R\vmodRevision\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\x04R\aversion\x12\x15\n" +
-	"\x06ttl_ms\x18\x06 \x01(\x04R\x05ttlMs\"\x94\x01\n" +
+	"\x06ttl_ms\x18\x06 \x01(\x04R\x05ttlMs\x12\x1c\n" +
+	"\tephemeral\x18\a \x01(\bR\tephemeral\"\x94\x01\n" +
 	"\n" +
 	"Registered\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\x04R\bclientId\x12\x15\n" +

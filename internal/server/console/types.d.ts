@@ -56,7 +56,10 @@ interface Row {
 }
 
 /** What the overview has observed since it was opened. */
-interface Trends { leaderChanges: number; indexMinuteAgo: number }
+interface Trends { leaderChanges: number; indexMinuteAgo: number; starting: boolean }
+
+/** A key or consumer that the user may read, or a prefix of them. */
+interface Readable { space: "keys" | "messages"; prefix: boolean }
 
 interface Problem { code?: string; outcome?: string; detail?: string }
 interface Page { next?: string }
@@ -103,7 +106,7 @@ interface Cluster {
   duplicates: number;
   clients: number;
   keys: number;
-  messages: { uncertain: number; dead_letters: number; in_progress: number; completed: number };
+  messages: { uncertain: number; dead_letters: number; dead_letters_waiting?: number; in_progress: number; completed: number };
   waiting: { reason: string }[];
   backlogs: { longest_pending_ms: number }[];
   quotas: Quota[];
@@ -157,7 +160,7 @@ interface DeadLetter {
 
 interface MessagePage extends Page { messages: Message[] }
 interface LetterPage extends Page { dead_letters: DeadLetter[] }
-interface KeyValue { create_revision: number; mod_revision: number; version: number; ttl_ms?: number }
+interface KeyValue { create_revision: number; mod_revision: number; version: number; ttl_ms?: number; ephemeral?: boolean }
 
 interface RegisteredClient {
   id: string;

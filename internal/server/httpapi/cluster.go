@@ -36,7 +36,8 @@ func (a *api) cluster(w http.ResponseWriter, r *request) *problem.Details {
 		"nodes": nodes, "writes": latenciesJSON(leader.GetWrites()), "replayed": replayed, "clients": stats.Clients, "keys": stats.Keys,
 		"write_count": leader.GetWriteCount(),
 		"messages": kvjson.Object{"uncertain": stats.Inbox.Uncertain, "dead_letters": stats.Inbox.Letters,
-			"in_progress": stats.Inbox.InProgress, "completed": stats.Inbox.Completed},
+			"dead_letters_waiting": stats.Inbox.WaitingLetters,
+			"in_progress":          stats.Inbox.InProgress, "completed": stats.Inbox.Completed},
 		"waiting": objects(a.node.Waiting(r.Context(), maxWaiting), waitingJSON), "quotas": objects(stats.Quotas, quotaJSON),
 		"backlogs": backlogsJSON(a.node.ConsumerStats(r.Context()).Backlogs),
 	})

@@ -45,6 +45,8 @@ type Node interface {
 	CheckPermission(ctx context.Context, right access.Right, path string) *kvoncev1.Response
 	// WhoAmI returns the caller's user name, or an error response if authentication fails.
 	WhoAmI(ctx context.Context, path string) (user string, denial *kvoncev1.Response)
+	// DataGrants returns a user's permissions for keys and messages.
+	DataGrants(user string) []access.Grant
 	// MetricsClosed reports whether metrics require the monitor permission.
 	MetricsClosed() bool
 	// MaxRequestBytes returns the maximum size of a request body.

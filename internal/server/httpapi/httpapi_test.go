@@ -76,6 +76,10 @@ func (f stubNode) WhoAmI(context.Context, string) (string, *kvoncev1.Response) {
 	return "alice", f.response
 }
 
+func (stubNode) DataGrants(string) []access.Grant {
+	return []access.Grant{{Right: access.Read, Space: access.Keys, Name: "shop/", Beginning: true}}
+}
+
 func (f stubNode) Call(context.Context, *kvoncev1.Request) *kvoncev1.Response {
 	return f.response
 }

@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"net/http"
 
+	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
@@ -32,6 +33,15 @@ func (a *api) whoAmI(w http.ResponseWriter, r *request) *problem.Details {
 	if denial != nil {
 		return problemOf(denial)
 	}
-	writeJSON(w, kvjson.Object{"user": user})
+	writeJSON(w, kvjson.Object{"user": user, "readable": objects(a.node.DataGrants(user), readableJSON)})
 	return nil
+}
+
+func readableJSON(g access.Grant) kvjson.Object {
+	o := kvjson.Object{"space": "keys", "prefix": g.Beginning}
+	if g.Space == access.Messages {
+		o["space"] = "messages"
+	}
+	o.Bytes("name", []byte(g.Name))
+	return o
 }

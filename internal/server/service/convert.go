@@ -284,7 +284,7 @@ func registrationOf(m *kvoncev1.Register) (r registry.Registration, err error) {
 
 func keyValueTo(kv *fsm.KeyValue) *kvoncev1.KeyValue {
 	return &kvoncev1.KeyValue{Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision,
-		ModRevision: kv.ModRevision, Version: kv.Version, TtlMs: kv.TTL}
+		ModRevision: kv.ModRevision, Version: kv.Version, TtlMs: kv.TTL, Ephemeral: kv.Ephemeral}
 }
 
 func keyValuesTo(kvs []fsm.KeyValue) []*kvoncev1.KeyValue {

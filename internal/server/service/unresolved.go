@@ -30,7 +30,7 @@ func (s *Service) Waiting(ctx context.Context, limit int) []Waiting {
 
 func waitingIn(box *inbox.Inbox, limit int) []Waiting {
 	var uncertain, dead []Waiting
-	if n := box.Stats(); n.Uncertain+n.Letters == 0 {
+	if n := box.Stats(); n.Uncertain+n.WaitingLetters == 0 {
 		return nil
 	}
 	box.Consumers(consumerOf(nil), func(c *inbox.Consumer) bool {
@@ -39,7 +39,7 @@ func waitingIn(box *inbox.Inbox, limit int) []Waiting {
 			return len(uncertain) < limit
 		})
 		box.Letters(c.ConsumerKey, "", "", func(d *inbox.DeadLetter) bool {
-			if d.Redrive == "" && !d.Retried && d.ReplacedBy == "" && len(dead) < limit {
+			if d.Waiting() && len(dead) < limit {
 				dead = append(dead, Waiting{c.Name, d.Message, cmp.Or(d.Text, strings.ToLower(kvoncev1.DeadLetter_Reason(d.Reason).String()))})
 			}
 			return len(dead) < limit

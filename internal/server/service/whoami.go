@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 
+	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -20,4 +21,13 @@ func (s *Service) WhoAmI(ctx context.Context, path string) (user string, denial 
 		return u.Name, nil
 	}
 	return "", nil
+}
+
+// DataGrants returns a user's permissions for keys and messages. It checks no permission, so pass
+// only the result of [Service.WhoAmI].
+func (s *Service) DataGrants(user string) []access.Grant {
+	if user == "" {
+		return nil
+	}
+	return s.policy().Rules.DataGrants(user)
 }

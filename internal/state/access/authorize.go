@@ -101,3 +101,23 @@ func withinPrefix(end, prefix string) bool {
 	last := len(prefix) - 1
 	return end != "" && end <= prefix[:last]+string([]byte{prefix[last] + 1})
 }
+
+// DataGrants returns the grants for keys and messages in a user's roles. Each allows reading.
+func (r *Rules) DataGrants(user string) (grants []Grant) {
+	u, ok := find(r.Users, user)
+	if !ok {
+		return nil
+	}
+	for _, name := range r.Users[u].Roles {
+		i, ok := find(r.Roles, name)
+		if !ok {
+			continue
+		}
+		for _, g := range r.Roles[i].Grants {
+			if g.Space != 0 {
+				grants = append(grants, g)
+			}
+		}
+	}
+	return grants
+}

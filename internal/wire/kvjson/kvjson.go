@@ -35,6 +35,9 @@ func KeyValue(kv *kvoncev1.KeyValue, withValue bool) Object {
 	if ttl := kv.GetTtlMs(); ttl > 0 {
 		o["ttl_ms"] = ttl
 	}
+	if kv.GetEphemeral() {
+		o["ephemeral"] = true
+	}
 	return o
 }
 

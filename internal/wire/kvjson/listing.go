@@ -127,7 +127,7 @@ func listedKey(f *fields) *kvoncev1.KeyValue {
 	maps.DeleteFunc(f.present, func(_ string, v jsontext.Value) bool { return v.Kind() == jsontext.KindNull })
 	kv := &kvoncev1.KeyValue{Key: requiredBytes(f, "key"), Value: optionalBytes(f, "value"),
 		TtlMs: optional(f, "ttl_ms", 0, unsigned)}
-	for _, ignored := range []string{"create_revision", "mod_revision", "version"} {
+	for _, ignored := range []string{"create_revision", "mod_revision", "version", "ephemeral"} {
 		f.get(ignored)
 	}
 	switch f.close(); {

@@ -7,7 +7,7 @@ import { clients } from "./console/clients.js";
 import { lastCluster, readCluster } from "./console/cluster.js";
 import { consumer, inbox } from "./console/consumers.js";
 import { byId, h, patch } from "./console/dom.js";
-import { describeDelay, describeFailure, signInForm } from "./console/failure.js";
+import { describeDelay, describeFailure, readableInstead, signInForm } from "./console/failure.js";
 import { findMessages } from "./console/find.js";
 import { key, keys } from "./console/keys.js";
 import { forgetListing } from "./console/listing.js";
@@ -75,7 +75,8 @@ async function refresh() {
     if (signal.aborted) return;
     show(content);
   } catch (error) {
-    if (signal.aborted || !showFailure(error)) return;
+    const readable = await readableInstead(error);
+    if (signal.aborted || !showFailure(error, readable)) return;
   } finally {
     clearTimeout(slow);
   }
@@ -119,15 +120,16 @@ function showUser() {
 
 /**
  * @param {unknown} error
+ * @param {Readable[]} readable
  * @returns {boolean} Whether to try again. A denied request is not repeated, since each is audited.
  */
-function showFailure(error) {
+function showFailure(error, readable) {
   const status = error instanceof ApiError ? error.status : undefined;
   const permanent = status !== undefined && status >= 400 && status < 500;
   if (permanent) loadedAt = undefined;
   if (status === 401) forgetUser();
   if (status === 403) showUser();
-  patch(byId("problem"), [describeFailure(error, loadedAt)]);
+  patch(byId("problem"), [describeFailure(error, loadedAt, readable)]);
   if (!loadedAt) patch(byId("content"), [(status === 401 || status === 403) && signInForm(start)]);
   return !permanent;
 }

@@ -198,7 +198,10 @@ describe("console", () => {
     await follow(page, "a");
     await sees(page, '{"to":"a@example.com"}', "no such mailbox");
     await act(page, "Retry", /does not deliver the message/);
-    await sees(page, "a is readmitted", /Status\s+retried/);
+    await sees(page, "a is readmitted", /Status\s+retried/, "First seen or last retried");
+    const overview = await open(t, "operator", "");
+    await sees(overview, "2 dead letters must be reviewed", /Dead letters\s+3/); // An earlier test left one.
+    await overview.close();
     const redelivery = await cluster.call("POST", "inbox/process/emails/a", { body: '{"to":"a@example.com"}' });
     assert.equal(redelivery.httpStatus, 200);
     await sees(page, /State\s+completed/);
@@ -379,6 +382,26 @@ describe("console", () => {
     assert.equal(await cluster.state("orders/secret-key"), "uncertain");
   });
 
+  test("a denied user gets links to the data that it may read", async (t) => {
+    const page = await open(t, "shop", "");
+    await sees(page, "Permission denied");
+    await follow(page, "shop/*");
+    await sees(page, "secret-value");
+    await follow(page, "Inbox");
+    await sees(page, "Permission denied");
+    await follow(page, "orders");
+    await sees(page, "secret-key");
+  });
+
+  test("a search with unchanged text runs again", async (t) => {
+    await cluster.addUser("newcomer", "--read", "other/*");
+    const page = await open(t, "newcomer", "keys?prefix=shop%2F");
+    await sees(page, "Permission denied");
+    await cluster.kvclient("role", "set", "newcomer", "--read", "shop/*");
+    await press(page, "Browse");
+    await sees(page, "secret-value");
+  });
+
   test("markup in names, payloads and errors stays text", async (t) => {
     const markup = `<img src=x onerror="document.title='run'"></td><b>&amp;#?%2F+`;
     const encoded = encodeURIComponent(markup);
@@ -431,6 +454,15 @@ describe("console", () => {
     await sees(page, /Value\s+on/, /TTL\s+(2 h|1 h 5\d min)/);
     await cluster.call("DELETE", "kv/flags/beta");
     await sees(page, "This key does not exist.");
+  });
+
+  test("an ephemeral key does not look permanent", async (t) => {
+    const client = await cluster.register(t, "worker");
+    await client.write([putEphemeral("workers/1")]);
+    const page = await open(t, "operator", "keys?prefix=workers/");
+    await sees(page, /workers\/1\s+secret-value\s+\d+\s+ephemeral/);
+    await follow(page, "workers/1");
+    await sees(page, /TTL\s+ephemeral/, "deleted when its client closes or expires");
   });
 
   test("the registry lists a client with its sequence, responses and expiry", async (t) => {
@@ -638,6 +670,7 @@ describe("console", () => {
     for (const node of others) cluster.signal(node, "SIGSTOP");
     try {
       cluster.signal("n1", "SIGKILL");
+      await sees(page, "This node is starting");
       await sees(page, "needs a quorum");
       if (cluster.hasSnapshot("n1")) {
         t.diagnostic("the node has a snapshot, and shows the counts from it");

@@ -43,7 +43,8 @@ test("traffic and trends come from successive readings of one leader", async (t)
   const read = (time, leader, term, fast, slow) => {
     const writes = { count: fast + slow, at_most: [{ seconds: 0.01, count: fast }, { seconds: 0.02, count: fast + slow }] };
     t.mock.method(performance, "now", () => time);
-    t.mock.method(globalThis, "fetch", () => Response.json({ leader, term, writes, leader_changes: term, nodes: [{ applied_index: fast }] }));
+    const cluster = { leader, term, writes, write_count: writes.count, leader_changes: term, nodes: [{ applied_index: fast }] };
+    t.mock.method(globalThis, "fetch", () => Response.json(cluster));
     return readCluster();
   };
   await read(0, "n1", 1, 1000, 1000);
@@ -53,7 +54,7 @@ test("traffic and trends come from successive readings of one leader", async (t)
   await read(60_000, "n2", 2, 9999, 9999);
   const points = traffic().map(({ rate, p50, p99 }) => [rate, p50, p99].map((n) => n?.toFixed(1)).join());
   assert.deepEqual(points, [",,", "50.0,10.0,19.8", "0.0,,", ",,", ",,"]);
-  assert.deepEqual(trends(), { leaderChanges: 1, indexMinuteAgo: 1000 });
+  assert.deepEqual(trends(), { leaderChanges: 1, indexMinuteAgo: 1000, starting: false });
 });
 
 test("throughput counts the messages of a batch", async (t) => {
@@ -78,6 +79,27 @@ test("health shows a quota's warning once, and does not ask to retry a conflict"
   assert.doesNotMatch(letters, /retr/);
 });
 
+test("health does not blame the cluster while its own node starts", async (t) => {
+  const nodes = [{ id: "n1", answers: true, ready: false, warnings: [] }, { id: "n2", answers: false }];
+  const restarted = {
+    leader: "", leader_changes: 0, nodes, loaded: true, messages: {}, backlogs: [], quotas: [], writes: { at_most: [] },
+  };
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
+  const reasonsAt = async (time, cluster) => {
+    now = time;
+    t.mock.method(globalThis, "fetch", async () => Response.json(cluster));
+    return healthReasons(await readCluster(), trends()).map(({ level, text }) => `${level}: ${text}`).join("\n");
+  };
+
+  const starting = /^warning: This node is starting[^\n]*$/;
+  assert.match(await reasonsAt(1_000_000, { ...restarted, nodes: [], loaded: false }), starting);
+  assert.match(await reasonsAt(1_002_000, restarted), starting);
+  assert.match(await reasonsAt(1_012_000, restarted), /^critical: This node finds no leader.*n2: unreachable/s);
+  assert.match(await reasonsAt(1_014_000, { ...restarted, leader_changes: 1 }), /^critical: This node finds no leader/);
+  assert.match(await reasonsAt(1_016_000, restarted), starting);
+});
+
 test("health names each reason once, critical ones first", () => {
   const node = (id, changes) => ({
     id, answers: true, ready: true, warnings: [], certificate_expiry_unix_ms: Date.now() + 15 * day,
@@ -89,7 +111,7 @@ test("health names each reason once, critical ones first", () => {
   const full = { warnings: [{ name: "inbox_records", message: "nearly full" }] };
 
   assert.deepEqual(reasons([node("n1"), node("n2", { last_backup_unix_ms: Date.now() })]), []);
-  assert.match(reasons([], "").join(), /^warning: This node is not a member yet/);
+  assert.match(reasons([], "").join(), /^warning: This node does not know its cluster yet/);
   assert.deepEqual(reasons([
     node("n1", full),
     node("n2", { ...full, digest_alarm: true, clock_alarm: true }),

@@ -8,11 +8,18 @@ import { get } from "./api.js";
 export const historyMs = 300_000;
 /** Readings that are further apart leave a gap in the charts. */
 const maxIntervalMs = 10_000;
+/** How long a node may take to find its peers, before their silence counts as a fault. */
+const startTimeoutMs = 10_000;
 
 /** @type {Cluster | undefined} */
 let last;
 /** @type {Reading[]} */
 let readings = [];
+/**
+ * When this tab first saw that its node is starting.
+ * @type {number | undefined}
+ */
+let startingSince;
 
 /** @type {() => Cluster | undefined} */
 export const lastCluster = () => last;
@@ -26,8 +33,12 @@ export async function readCluster() {
   const index = Math.max(0, ...cluster.nodes.map((node) => node.applied_index));
   readings = [...readings.filter((r) => r.time > time - historyMs),
     { time, epoch, writes: cluster.writes, count: cluster.write_count, index, leaderChanges: cluster.leader_changes }];
+  startingSince = awaitsFirstLeader(cluster) ? (startingSince ?? time) : undefined;
   return (last = cluster);
 }
+
+/** @type {(cluster: Cluster) => boolean} */
+const awaitsFirstLeader = (cluster) => !cluster.leader && (!cluster.loaded || cluster.leader_changes === 0);
 
 /** @returns {Trends} */
 export function trends() {
@@ -35,6 +46,7 @@ export function trends() {
   return {
     leaderChanges: (now?.leaderChanges ?? 0) - (first?.leaderChanges ?? 0),
     indexMinuteAgo: readings.findLast((r) => r.time <= (now?.time ?? 0) - 60_000)?.index ?? 0,
+    starting: startingSince !== undefined && (now?.time ?? 0) - startingSince < startTimeoutMs,
   };
 }
 

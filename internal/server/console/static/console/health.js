@@ -27,9 +27,10 @@ const reason = (level, text) => (text ? [{ level, text }] : []);
  * @returns {Reason[]} Empty if the cluster is healthy, and otherwise with the critical ones first.
  */
 export function healthReasons(cluster, trends) {
+  if (trends.starting) return reason("warning", "This node is starting, so the state of the cluster is not known yet.");
   if (cluster.nodes.length === 0) {
-    return reason("warning", "This node is not a member yet. It waits for the other initial nodes, or for " +
-      "'kvclient member add'. To see a running cluster, open one of its members.");
+    return reason("warning", "This node does not know its cluster yet. It is loading its data or, if it is new, waits for " +
+      "the other initial nodes or for 'kvclient member add'. To see a running cluster, open another node.");
   }
   const backup = backups(cluster);
   const overdue = backup.everyMs > 0 && backup.ageMs !== undefined && backup.ageMs > 2 * backup.everyMs;
@@ -51,12 +52,19 @@ export function healthReasons(cluster, trends) {
 }
 
 /**
+ * Omits the dead letters that were retried, redriven or replaced, unless the node is too old to count them.
+ * @type {(messages: Cluster["messages"]) => number}
+ */
+export const waitingLetters = (messages) => messages.dead_letters_waiting ?? messages.dead_letters;
+
+/**
  * Paused consumers and stopped messages are among the nodes' warnings.
  * @param {Cluster} cluster
  * @returns {Reason[]}
  */
 function inboxReasons({ messages, backlogs, quotas }) {
-  const { uncertain, dead_letters: letters } = messages;
+  const { uncertain } = messages;
+  const letters = waitingLetters(messages);
   return [
     ...quotas.flatMap(({ name, used, limit }) =>
       reason("critical", name.startsWith("inbox_") && limit > 0 && used >= limit && `The quota ${name} is full, so messages are rejected.`)),

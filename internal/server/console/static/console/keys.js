@@ -5,13 +5,16 @@ import { bytesOf, toLine } from "./bytes.js";
 import { h } from "./dom.js";
 import { count, duration, none, size } from "./format.js";
 import { href } from "./route.js";
-import { block, empty, labelled, link, name, pageSize, pager, preview, searchForm, spaceHint, table } from "./widgets.js";
+import { block, empty, hint, labelled, link, name, pageSize, pager, preview, searchForm, spaceHint, table } from "./widgets.js";
 
 // Polling one page costs the same however busy the prefix is, whereas a watch would send every change.
 const refreshMs = 1000;
 
 /** @type {(kv: KeyValue) => string} */
-const ttl = (kv) => (kv.ttl_ms ? duration(kv.ttl_ms) : none);
+function ttl(kv) {
+  if (kv.ephemeral) return "ephemeral";
+  return kv.ttl_ms ? duration(kv.ttl_ms) : none;
+}
 
 /**
  * Links to each prefix of a key that ends in a slash.
@@ -64,6 +67,6 @@ export const key = {
       ["Created at revision", String(kv.create_revision)],
       ["Writes", count(kv.version)],
       ["TTL", ttl(kv)],
-    ])];
+    ]), kv.ephemeral && hint("This key is deleted when its client closes or expires.")];
   },
 };

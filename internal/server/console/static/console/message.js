@@ -103,7 +103,7 @@ function facts(record) {
     ["State", badge(stateLevels[record.state] ?? "ok", record.state.replace("_", " "))],
     ["Downstream key", record.downstream_key && h("code", {}, record.downstream_key)],
     ["Since", when(parseTime(record.since), record.age_ms)],
-    ["First seen", when(parseTime(record.created_at), record.known_ms)],
+    ["First seen or last retried", when(parseTime(record.created_at), record.known_ms)],
     ["Attempts", count(record.attempts)],
     ["Failures", count(record.failures)],
     ["Lost grants", record.lost_grants ? `${count(record.lost_grants)} (leases that expired without a result)` : ""],

@@ -123,9 +123,11 @@ export function searchForm(fields, action, target) {
     ...inputs.map(({ label, element }) => h("label", {}, label, element)), h("button", {}, action));
   form.onsubmit = (event) => {
     event.preventDefault();
+    const before = location.hash;
     // An unedited value may contain escapes, so it keeps its original bytes.
     location.hash = target(Object.fromEntries(inputs.map(({ name, value, element }) =>
       [name, element.value === toLine(value ?? "") ? value : fromText(element.value)])));
+    if (location.hash === before) dispatchEvent(new Event("console:changed")); // The browser reports no navigation.
   };
   return form;
 }

@@ -73,7 +73,7 @@ type maintenance struct {
 	basePort    int
 	killers     map[int]func()
 	admin       *client.Client
-	handled     atomic.Int64
+	received    atomic.Int64
 	sawPause    atomic.Bool
 }
 
@@ -162,10 +162,9 @@ func (m *maintenance) startWorker() {
 			m.sawPause.Store(true)
 		}
 	}))
-	source, result := NewSource(m.config()), make(chan error, 1)
+	source, result := countingSource{NewSource(m.config()), &m.received}, make(chan error, 1)
 	go func() {
 		result <- consumer.Run(m.t.Context(), source, func(_ context.Context, w *client.Work) ([]byte, error) {
-			m.handled.Add(1)
 			w.Txn.Then(client.OpIncrement("count/"+w.Message.Key, 1), client.OpIncrement("total", 1))
 			return nil, nil
 		})
@@ -173,12 +172,24 @@ func (m *maintenance) startWorker() {
 	m.t.Cleanup(func() { require.NoError(m.t, <-result) })
 }
 
+// countingSource counts the messages that a worker receives.
+type countingSource struct {
+	*Source
+	received *atomic.Int64
+}
+
+func (s countingSource) Receive(ctx context.Context, limit int) ([]client.Envelope, error) {
+	envelopes, err := s.Source.Receive(ctx, limit)
+	s.received.Add(int64(len(envelopes)))
+	return envelopes, err
+}
+
 // publish sends messages from the start of the sequence, as many as count specifies, and waits
-// until the worker is handling messages.
+// until the worker has received one.
 func (m *maintenance) publish(count int) {
-	before := m.handled.Load()
+	before := m.received.Load()
 	m.produce(numbered(count))
-	m.eventually(func() bool { return m.handled.Load() > before })
+	m.eventually(func() bool { return m.received.Load() > before })
 }
 
 func (m *maintenance) requireAppliedOnce(count int) {

@@ -153,7 +153,7 @@ func TestJSONFieldsMatchHTTPAPI(t *testing.T) {
 	}{
 		{messageFields(&client.MessageRecord{}), kvjson.Message(&kvoncev1.MessageRecord{}, 0)},
 		{letterFields(&client.DeadLetter{}, true), kvjson.DeadLetter(&kvoncev1.DeadLetter{}, 0, true)},
-		{consumerFields(&client.ConsumerSettings{}), kvjson.Consumer(&kvoncev1.Consumer{})},
+		{consumerFields(&client.ConsumerSettings{}), kvjson.Consumer(&kvoncev1.Consumer{Counts: &kvoncev1.ConsumerCounts{}})},
 	} {
 		require.Equal(t, slices.Sorted(maps.Keys(c.fromCLI)), slices.Sorted(maps.Keys(c.fromHTTP)))
 	}

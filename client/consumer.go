@@ -51,7 +51,7 @@ type Consumer struct {
 	privateKeys   bool // set by WithPrivateKeys
 	sequenceUnset bool // set only in a task's own copy; see newTask
 
-	warnOfUnorderedGet, warnOfUnguardedPut func() // each logs at most once
+	warnOfUnorderedGet, warnOfUnguardedPut, warnOfLostRaces func() // each logs at most once
 }
 
 // Consumer returns the consumer with the given name, which can be at most 1,024 bytes long. All
@@ -64,6 +64,8 @@ func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
 		"another handler changes the key; give such messages one order key, or update the key without reading it")
 	consumer.warnOfUnguardedPut = consumer.warningOnce(
 		"a handler puts a key that it read with Client.Get, so concurrent updates can be lost; use Work.Get")
+	consumer.warnOfLostRaces = consumer.warningOnce("a handler keeps running again, because a key changes after it " +
+		"was read; avoid reading a busy key, or use WithLease if the handler reads it with Client.Get and changes it itself")
 	for _, o := range options {
 		o(consumer)
 	}

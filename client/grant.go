@@ -39,6 +39,8 @@ type Grant struct {
 	mu       sync.Mutex
 	deadline time.Time // when the lease expires, by the local clock
 	endCause error     // why the grant ended, or nil while it is active
+	// outlivesLease is set while a handler runs under the default lease; see outliveLease.
+	outlivesLease bool
 	// The context and its timer are created lazily, so callers that never use Context do not pay
 	// for them.
 	ctx    context.Context
@@ -149,7 +151,7 @@ func (g *Grant) Context() context.Context {
 // checkEndedLocked returns why the grant has ended, or nil if it is still active. It cancels the
 // context of an ended grant. The caller must hold g.mu.
 func (g *Grant) checkEndedLocked() error {
-	if g.endCause == nil && !time.Now().Before(g.deadline) {
+	if g.endCause == nil && !g.outlivesLease && !time.Now().Before(g.deadline) {
 		g.endCause = ErrLeaseOver
 	}
 	if g.endCause != nil && g.ctx != nil {
@@ -157,6 +159,14 @@ func (g *Grant) checkEndedLocked() error {
 		g.cancel(g.endCause)
 	}
 	return g.endCause
+}
+
+// outliveLease keeps the grant active after its lease has expired, so that renewals resume after an
+// outage. The cluster accepts them until another worker takes over.
+func (g *Grant) outliveLease() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.outlivesLease = true
 }
 
 // Fence returns the grant's fencing token. Every later grant, for any message, has a higher token.
@@ -222,6 +232,8 @@ func (g *Grant) extendUntil(ctx context.Context) {
 			wait = g.untilRenewal()
 		case errors.Is(err, ErrNotExtended):
 			return
+		case g.remaining() <= 0:
+			wait = retryAfter
 		default:
 			wait = g.remaining() / 3
 		}

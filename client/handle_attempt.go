@@ -15,13 +15,16 @@ type task struct {
 	consumer   *Consumer
 	message    Message
 	supervisor consume.Supervisor // nil unless the task belongs to Run or Replay
-	// unrecorded holds a result that the cluster could not accept yet, from a handler that
-	// succeeded without a grant. The next attempt commits the result without rerunning the handler.
+	// unrecorded holds a result that the cluster could not accept yet, unless the consumer has a lease
+	// of its own. The next attempt commits the result without a grant, and without rerunning the handler.
 	unrecorded            *Work
-	pauseReports          uint64 // holds.pauseReports when the latest handler without a grant started
+	pauseReports          uint64 // holds.pauseReports when the latest handler started
 	waits, races, excused int
 	failures              uint64 // the message's failures, including the latest
 }
+
+var errResultDiscarded = &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied,
+	Message: "the result was discarded, because the consumer was paused or the message was stopped meanwhile"}
 
 func (c *Consumer) newTask(m Message) *task {
 	// A message that may lack its sequence must not become stale permanently.
@@ -55,10 +58,12 @@ func (t *task) needsGrant() bool {
 		return true
 	case c.holds.covers(t.message.Key): // The rejection of the grant keeps the handler from starting.
 		return true
+	case t.unrecorded != nil:
+		return false
 	case c.leaseless:
 		return t.supervisor != nil && t.supervisor.Tracked()
 	}
-	return t.unrecorded == nil
+	return true
 }
 
 // lacksMemoryForGrant reports whether dead letters and unfinished messages have used up the quota that
@@ -76,7 +81,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 	t.unrecorded = nil
 	var f *attemptFailure
 	if w == nil {
-		w, t.pauseReports = t.consumer.newWork(&t.message), t.consumer.holds.pauseReports.Load()
+		w = t.newWork()
 		f = t.runHandler(ctx, w, h)
 	}
 	ctx, cancel := t.consumer.grace.Extend(ctx)
@@ -86,8 +91,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 	}
 	// An operator holds a message in order to repair something, so an earlier result may be wrong.
 	if t.pauseReports != t.consumer.holds.pauseReports.Load() {
-		return disposition{action: actionWait, rerun: true, err: &Error{Op: "handle", Code: CodeNotSent,
-			Outcome: NotApplied, Message: "the result was discarded, because the consumer was paused meanwhile"}}
+		return disposition{action: actionWait, rerun: true, err: errResultDiscarded}
 	}
 	r, err := w.commit(ctx, t.process)
 	if isTxnFailure(err) {
@@ -123,12 +127,11 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 	if err := t.admit(g); err != nil {
 		return t.returnUnused(ctx, g, err)
 	}
-	w := t.consumer.newWork(&t.message)
-	if t.consumer.exclusive { // A handler may outlive the default lease, as in an outage.
+	w := t.newWork()
+	if t.consumer.exclusive {
 		w.Grant = g
-	}
-	if t.consumer.external && t.consumer.idempotencyWindow == 0 && !t.ordered() {
-		w.reads.warn = t.consumer.warnOfUnorderedGet
+	} else {
+		g.outliveLease()
 	}
 	stopRenewing := g.keepAlive()
 	f := t.runHandler(ctx, w, h)
@@ -138,11 +141,34 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 	if f != nil {
 		return t.fail(ctx, g, f)
 	}
-	r, err := t.complete(ctx, g, w)
-	if stillHoldsGrant(err) {
-		return t.fail(ctx, g, commitFailure(err))
+	return t.commitWithGrant(ctx, g, w)
+}
+
+func (t *task) commitWithGrant(ctx context.Context, g *Grant, w *Work) disposition {
+	// An operator who has waited for the lease to end relies on the handler's context, which the default
+	// lease does not cancel. The next attempt reports the hold.
+	if w.Grant == nil && g.remaining() <= 0 && t.consumer.holds.covers(t.message.Key) {
+		d := t.returnUnused(ctx, g, errResultDiscarded)
+		d.rerun = d.action == actionWait
+		return d
 	}
-	return t.dispose(r, err)
+	r, err := t.complete(ctx, g, w)
+	if !stillHoldsGrant(err) {
+		return t.dispose(r, err)
+	}
+	if t.waitsWithoutGrant(err) {
+		t.unrecorded = w
+	}
+	return t.fail(ctx, g, commitFailure(err))
+}
+
+func (t *task) newWork() *Work {
+	t.pauseReports = t.consumer.holds.pauseReports.Load()
+	w := t.consumer.newWork(&t.message)
+	if t.consumer.external && t.consumer.idempotencyWindow == 0 && !t.ordered() {
+		w.reads.warn = t.consumer.warnOfUnorderedGet
+	}
+	return w
 }
 
 // ordered reports whether the message is known to wait for related messages.
@@ -173,17 +199,27 @@ func (t *task) runHandler(ctx context.Context, w *Work, h Handler) *attemptFailu
 // cluster can accept the result, because releasing the grant would make the handler run again.
 func (t *task) complete(ctx context.Context, g *Grant, w *Work) (Receipt, error) {
 	r, err := w.commit(ctx, g.complete)
-	if !t.consumer.holdsMessages || !mayCommitLater(err) {
+	if !t.consumer.holdsMessages || !t.waitsWithGrant(err) {
 		return r, err
 	}
 	t.consumer.client.config.log.Warn("waiting to record a message's result",
 		logArgs(&t.message, "consumer", t.consumer.name, "err", err)...)
 	defer g.keepAlive()()
-	for mayCommitLater(err) && ctx.Err() == nil {
+	for t.waitsWithGrant(err) && ctx.Err() == nil {
 		t.consumer.client.sleep(ctx, t.waitDelay(err))
 		r, err = w.commit(ctx, g.complete)
 	}
 	return r, err
+}
+
+func (t *task) waitsWithGrant(err error) bool {
+	return mayCommitLater(err) && !t.waitsWithoutGrant(err)
+}
+
+// waitsWithoutGrant reports whether a result that the cluster has rejected for now, as with a full key
+// space, waits for the next attempt. That frees the worker for other messages, which may make room.
+func (t *task) waitsWithoutGrant(err error) bool {
+	return !t.consumer.exclusive && mayCommitLater(err) && stillHoldsGrant(err)
 }
 
 func mayCommitLater(err error) bool { return actionFor(err) == actionWait && !isObsolete(err) }

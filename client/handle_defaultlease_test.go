@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -142,14 +143,16 @@ func TestHandleThatWasTakenOverReturnsTheOtherWorkersResult(t *testing.T) {
 		var rival sync.WaitGroup
 		defer rival.Wait()
 		var runs atomic.Int64
+		stallRenewals := WithObserver(func(d Decision) {
+			if d.Call == "extend" && runs.Load() == 0 {
+				time.Sleep(2 * defaultLease)
+			}
+		})
 		loseLease := func() {
-			f.stopServing()
-			time.Sleep(2 * defaultLease)
-			f.serve()
 			rival.Go(func() { handleOnce(t.Context(), f.Consumer("c"), payment, countingRuns(&runs, 20*time.Second)) })
-			assert.Eventually(t, func() bool { return runs.Load() == 1 }, time.Minute, time.Millisecond)
+			assert.Eventually(t, func() bool { return runs.Load() == 1 }, time.Minute, 10*time.Millisecond)
 		}
-		out := handleOnce(t.Context(), f.Consumer("c"), payment, preceded(loseLease, countMessage))
+		out := handleOnce(t.Context(), f.Consumer("c", stallRenewals), payment, preceded(loseLease, countMessage))
 		require.NoError(t, out.err)
 		require.True(t, out.receipt.Duplicate)
 		require.Equal(t, "1", f.value("count"))
@@ -235,5 +238,66 @@ func TestFailedTransactionKeepsItsErrorCode(t *testing.T) {
 			require.ErrorAs(t, out.err, &failure)
 			require.Equal(t, CodeCompareFailed, failure.Code, mode)
 		}
+	})
+}
+
+func TestDefaultLeaseIsRenewedAgainAfterAnOutage(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		var runs atomic.Int64
+		var duplicate sync.WaitGroup
+		outage := func() {
+			f.stopServing()
+			time.Sleep(2 * defaultLease)
+			f.serve()
+			duplicate.Go(func() {
+				time.Sleep(3 * defaultLease)
+				out := handleOnce(t.Context(), f.Consumer("c"), payment, countingRuns(&runs, 0))
+				assert.True(t, out.receipt.Duplicate, out.err)
+			})
+		}
+		out := handleOnce(t.Context(), f.Consumer("c"), payment, preceded(outage, countingRuns(&runs, 6*defaultLease)))
+		duplicate.Wait()
+		require.NoError(t, out.err)
+		require.EqualValues(t, 1, runs.Load())
+	})
+}
+
+// The operator has waited for the lease to end, and no context has told the handler to stop.
+func TestResultAfterTheLeaseOfAStoppedMessageIsDiscarded(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		c := f.Consumer("c")
+		stop := func() { succeeds(t)(f.Inbox().Stop(t.Context(), "c", payment.Key, "")) }
+		out := handleOnce(t.Context(), c, payment, preceded(stop, countingRuns(new(atomic.Int64), 2*defaultLease)))
+		require.ErrorIs(t, out.err, ErrStopped)
+		require.Empty(t, f.value("count"))
+
+		succeeds(t)(f.Inbox().Unstop(t.Context(), "c", payment.Key))
+		require.NoError(t, handleOnce(t.Context(), c, payment, countMessage).err)
+		require.Equal(t, "1", f.value("count"))
+		require.Zero(t, f.record(c).Failures)
+	})
+}
+
+func TestResultsThatWaitForSpaceBlockNoOtherMessage(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		f.store("large", strings.Repeat("x", 900<<10))
+		f.set("key_space_bytes", 1<<20)
+		source := sourcetest.New(t)
+		source.Publish("put", 2, Envelope{})
+		source.Publish("delete", 1, Envelope{})
+		var runs atomic.Int64
+		runUntilEmpty(t, f.Consumer("c", WithMaxAttempts(1)), source, func(_ context.Context, w *Work) ([]byte, error) {
+			runs.Add(1)
+			if w.Message.Key == "delete0" {
+				time.Sleep(time.Second)
+				w.Txn.Then(OpDelete("large"))
+			} else {
+				w.Txn.Then(OpPut(w.Message.Key, make([]byte, 200<<10)))
+			}
+			return nil, nil
+		}, WithConcurrency(1))
+		require.Empty(t, source.Keys("dead"))
+		require.Len(t, f.value("put1"), 200<<10)
+		require.EqualValues(t, 3, runs.Load())
 	})
 }

@@ -20,6 +20,9 @@ import (
 // raceBackoff spreads out the reruns of handlers that compete for a key.
 var raceBackoff = backoff.New(2*time.Millisecond, 500*time.Millisecond)
 
+// racesBeforeWarning lost races take about 15 seconds.
+const racesBeforeWarning = 50
+
 // attemptFailure describes a handler run that did not complete its message.
 type attemptFailure struct {
 	err error
@@ -188,6 +191,9 @@ func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 	case f.lostRace:
 		d.delay = raceBackoff.Delay(t.races)
 		t.races++
+		if t.races == racesBeforeWarning {
+			t.consumer.warnOfLostRaces()
+		}
 	case f.counts():
 		d.delay = t.consumer.backoff.Delay(int(t.failures) - 1)
 		if f.inCommit && !t.consumer.exclusive {

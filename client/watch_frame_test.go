@@ -14,7 +14,8 @@ import (
 
 func TestWatchFrameDecodesLikeTheGeneratedCode(t *testing.T) {
 	kv := &kvoncev1.KeyValue{Key: []byte("k\xff"), Value: []byte("v"), CreateRevision: 1, ModRevision: 1 << 63, Version: 3, TtlMs: 4}
-	require.Equal(t, 6, kv.ProtoReflect().Descriptor().Fields().Len(), "decodeKeyValue must handle every field")
+	require.Equal(t, 7, kv.ProtoReflect().Descriptor().Fields().Len(),
+		"decodeKeyValue must handle every field, except ephemeral, which only a read sets")
 	want := &kvoncev1.WatchResponse{Welcome: &kvoncev1.Welcome{NodeId: "n1"}, Incarnation: []byte("id"), Revision: 300,
 		Partial: true, Listing: true, Error: &kvoncev1.Response{Message: "m"}, Events: []*kvoncev1.Event{
 			{Type: kvoncev1.Event_PUT, Kv: kv}, {Type: kvoncev1.Event_DELETE}, {Type: kvoncev1.Event_EXPIRE}}}

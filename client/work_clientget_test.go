@@ -113,3 +113,14 @@ func TestHandlerMayCopyAKeyFromAnotherCluster(t *testing.T) {
 		require.NotEqual(t, "old", f.value("k"))
 	})
 }
+
+func TestHandlerThatAlwaysLosesItsRaceIsReported(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		h := afterClientGet(f.Client, "k", func(_ context.Context, w *Work, _ []byte) {
+			f.store("k", "running") // This write does not use the handler's context.
+			w.Txn.Then(OpPut("k", []byte("done")))
+		})
+		require.ErrorIs(t, handleOnce(within(t, time.Minute), f.Consumer("c"), payment, h).err, context.DeadlineExceeded)
+		require.Equal(t, 1, strings.Count(f.log.String(), "keeps running again"))
+	})
+}

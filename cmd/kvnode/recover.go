@@ -61,6 +61,9 @@ func (m *Main) runRecover(args []string) error {
 			"stop the workers, start the node and run 'kvclient inbox pause --all'")
 	case s.Alone:
 		m.out.Printf("\nThis node is the only voter of its cluster: there is nothing to recover. Start it:\n  kvnode --id %s --data-dir %s\n", s.ID, o.dir)
+		if s.State.Inbox().AllPaused() { // This may be the repetition of an interrupted recovery.
+			m.reportPause(true, datadir.Pauses{})
+		}
 	case o.confirm:
 		m.out.Printf(recoveredText, s.Successor, s.ID, o.dir, o.dir, s.Successor)
 		m.reportForgotten(time.UnixMilli(int64(s.State.EntryWall())))

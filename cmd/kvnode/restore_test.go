@@ -114,6 +114,10 @@ func TestSubcommandsAcceptNodeConfigFile(t *testing.T) {
 	requireOutput("cannot reach a node in data directory "+data, "admin", "state", "--config", config)
 	requireOutput("cluster-name: shop # flags.yaml", "config", "show", "--id=n1", "--data-dir", data)
 
+	paused := filepath.Join(dir, "paused")
+	requireOutput("resume --all", "restore", saved, "--config", config, "--data-dir", paused)
+	requireOutput("resume --all", "recover", "--config", config, "--data-dir", paused, "--confirm")
+
 	require.NoError(t, os.WriteFile(config, []byte(text+"confirm: true\n"), 0o600))
 	requireOutput("confirm: unknown option", "recover", "--config", config)
 }

@@ -51,7 +51,7 @@ type Consumer struct {
 	privateKeys   bool // set by WithPrivateKeys
 	sequenceUnset bool // set only in a task's own copy; see newTask
 
-	warnOfUnorderedGet, warnOfUnguardedPut, warnOfLostRaces func() // each logs at most once
+	warnOfUnorderedGet, warnOfUnguardedPut, warnOfLostRaces, warnOfMissingLease func() // each logs at most once
 }
 
 // Consumer returns the consumer with the given name, which can be at most 1,024 bytes long. All
@@ -66,6 +66,8 @@ func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
 		"a handler puts a key that it read with Client.Get, so concurrent updates can be lost; use Work.Get")
 	consumer.warnOfLostRaces = consumer.warningOnce("a handler keeps running again, because a key changes after it " +
 		"was read; avoid reading a busy key, or use WithLease if the handler reads it with Client.Get and changes it itself")
+	consumer.warnOfMissingLease = consumer.warningOnce("inbox_memory_bytes is exhausted, so new messages run without " +
+		"a lease, and concurrent duplicates run the handler; discard dead letters or raise the setting")
 	for _, o := range options {
 		o(consumer)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -203,7 +204,7 @@ func (g *Grant) keepAlive() (stop func()) {
 	if !g.consumer.extended {
 		return func() {}
 	}
-	ctx, cancel := context.WithCancel(g.Context())
+	ctx, cancel := g.renewalContext()
 	stopped := make(chan struct{})
 	// Most handlers finish before the first renewal, and then need no goroutine.
 	first := time.AfterFunc(g.untilRenewal(), func() {
@@ -218,6 +219,16 @@ func (g *Grant) keepAlive() (stop func()) {
 	}
 }
 
+// renewalAfterDeadline limits how long a handler that ignores its context keeps the default lease.
+const renewalAfterDeadline = time.Minute
+
+func (g *Grant) renewalContext() (context.Context, context.CancelFunc) {
+	if g.outlivesLease { // Only the goroutine that starts the renewal sets this field.
+		return grace.ExtendBy(g.parent, renewalAfterDeadline)
+	}
+	return context.WithCancel(g.Context())
+}
+
 // extendUntil renews the lease whenever a third of its duration has elapsed. It stops when ctx is
 // done or the cluster rejects a renewal.
 func (g *Grant) extendUntil(ctx context.Context) {
@@ -227,10 +238,12 @@ func (g *Grant) extendUntil(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		switch err := g.Extend(ctx); {
+		err := g.Extend(ctx)
+		_, rejected := errors.AsType[*MessageError](err)
+		switch {
 		case err == nil:
 			wait = g.untilRenewal()
-		case errors.Is(err, ErrNotExtended):
+		case rejected:
 			return
 		case g.remaining() <= 0:
 			wait = retryAfter

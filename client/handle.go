@@ -26,8 +26,9 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 // Handle runs h for a message and commits its transaction exactly once.
 //
 // By default, Handle takes a lease of 5 seconds on the message, and renews it until h returns or ctx
-// is done. If another worker has such a lease, Handle waits up to 1 minute for that worker to finish,
-// or for the lease to expire. A client's calls for one entity run in the order of their start.
+// has been done for 1 minute. If another worker has such a lease, Handle waits up to 1 minute for that
+// worker to finish, or for the lease to expire. A client's calls for one entity run in the order of
+// their start.
 //
 // With [WithExternal] or [WithLease], h runs only while the consumer holds a [Grant], and it receives
 // the grant's context. h runs again if a key that it read with [Work.Get] has changed.

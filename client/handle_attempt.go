@@ -119,6 +119,7 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 	case done != nil:
 		return t.dispose(*done, nil)
 	case !t.consumer.exclusive && lacksMemoryForGrant(err):
+		t.consumer.warnOfMissingLease()
 		return t.attemptWithoutGrant(ctx, h)
 	case err != nil:
 		return t.dispose(Receipt{}, err)

@@ -207,6 +207,7 @@ func TestDeadLettersThatFillMemoryBlockNoHealthyMessage(t *testing.T) {
 		}
 		require.EqualValues(t, 4, runs.Load())
 		require.Equal(t, "4", f.value("count"))
+		require.Contains(t, f.log.String(), "new messages run without a lease")
 
 		out := handleOnce(t.Context(), f.Consumer("c", externalMode...), Message{Key: "external"}, h)
 		require.ErrorIs(t, out.err, ErrInboxFull)
@@ -299,5 +300,22 @@ func TestResultsThatWaitForSpaceBlockNoOtherMessage(t *testing.T) {
 		require.Empty(t, source.Keys("dead"))
 		require.Len(t, f.value("put1"), 200<<10)
 		require.EqualValues(t, 3, runs.Load())
+	})
+}
+
+// A webhook's sender times out and sends the message again, while the first handler ignores its context.
+func TestDefaultLeaseOutlastsTheCallersDeadline(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		for takes, want := range map[time.Duration]int64{4 * defaultLease: 1, 2 * renewalAfterDeadline: 2} {
+			var runs atomic.Int64
+			c := f.Consumer(takes.String())
+			var first sync.WaitGroup
+			first.Go(func() { handleOnce(within(t, time.Second), c, payment, countingRuns(&runs, takes)) })
+			time.Sleep(2 * time.Second)
+			require.True(t, redeliverUntilAcked(t.Context(), c, payment, countingRuns(&runs, 0)).acked)
+			first.Wait()
+			require.Equal(t, want, runs.Load(), "a handler that takes %v", takes)
+		}
+		require.Equal(t, "2", f.value("count"))
 	})
 }

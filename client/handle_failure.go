@@ -20,8 +20,8 @@ import (
 // raceBackoff spreads out the reruns of handlers that compete for a key.
 var raceBackoff = backoff.New(2*time.Millisecond, 500*time.Millisecond)
 
-// racesBeforeWarning lost races take about 15 seconds.
-const racesBeforeWarning = 50
+// racesBeforeWarning lost races take about 5 seconds.
+const racesBeforeWarning = 20
 
 // attemptFailure describes a handler run that did not complete its message.
 type attemptFailure struct {

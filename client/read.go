@@ -82,9 +82,9 @@ type Page struct {
 
 // Get reads a key. If the key does not exist, it returns [ErrNotFound] and a result with Meta set.
 //
-// If ctx belongs to a [Handler] that then writes the key in its transaction, the read is guarded as with
-// [Work.Get]. That does not apply with [WithLease] or [WithExternal], or if the handler also writes
-// through a client.
+// If ctx belongs to a [Handler] that then puts or deletes the key in its transaction, the read is
+// guarded as with [Work.Get]. That does not apply with [WithLease] or [WithExternal], or if the handler
+// also writes through a client.
 func (c *Client) Get(ctx context.Context, key string, options ...ReadOption) (GetResult, error) {
 	r, err := c.get(ctx, key, options)
 	if err == nil || hasCodeOf(err, ErrNotFound) {

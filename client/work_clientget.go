@@ -83,7 +83,7 @@ func (w *Work) settleReads(c *Consumer) (unguarded []keyRead) {
 	return nil
 }
 
-// writtenAmong returns the reads of the keys whose values the handler's transaction may change.
+// writtenAmong returns the reads of the keys that the handler's transaction may put or delete.
 func (w *Work) writtenAmong(reads map[string]keyRead) (written []keyRead) {
 	if len(reads) == 0 {
 		return nil
@@ -93,24 +93,18 @@ func (w *Work) writtenAmong(reads map[string]keyRead) (written []keyRead) {
 		return nil // The commit reports this error.
 	}
 	for _, op := range slices.Concat(txn.GetThenOps(), txn.GetElseOps()) {
-		if r, ok := reads[string(keyWrittenBy(op))]; ok {
+		if r, ok := reads[string(keyReplacedBy(op))]; ok {
 			written = append(written, r)
 		}
 	}
 	return written
 }
 
-// keyWrittenBy returns the one key whose value an operation changes, or nil.
-func keyWrittenBy(op *kvoncev1.Op) []byte {
-	switch kind := op.GetKind().(type) {
-	case *kvoncev1.Op_Delete:
-		return kind.Delete.GetKey()
-	case *kvoncev1.Op_Increment:
-		return kind.Increment.GetKey()
-	case *kvoncev1.Op_IncrementWithMin:
-		return kind.IncrementWithMin.GetKey()
-	case *kvoncev1.Op_Append:
-		return kind.Append.GetKey()
+// keyReplacedBy returns the key that an operation puts or deletes, or nil. An increment or an append
+// cannot lose an update, so a guard would only repeat the handlers of a busy key.
+func keyReplacedBy(op *kvoncev1.Op) []byte {
+	if deletion := op.GetDelete(); deletion != nil {
+		return deletion.GetKey()
 	}
 	return cmp.Or(op.GetPut(), op.GetPutKeepTtl(), op.GetPutEphemeral()).GetKey()
 }

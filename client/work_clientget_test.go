@@ -55,15 +55,15 @@ func TestClientGetIsGuardedOnlyIfARerunIsHarmless(t *testing.T) {
 		writesDirectly bool
 		runs, warnings int
 	}{
-		"put":                     {mode: "plain", op: put, runs: 2},
-		"delete":                  {mode: "plain", op: OpDelete("k"), runs: 2},
-		"increment":               {mode: "plain", op: OpIncrement("k", -1), runs: 2},
-		"append":                  {mode: "plain", op: OpAppend("k", []byte("1")), runs: 2},
-		"another key":             {mode: "plain", op: OpPut("other", nil), runs: 1},
-		"own write to the key":    {mode: "plain", op: put, writesDirectly: true, runs: 1, warnings: 1},
-		"own lease":               {mode: "lease", op: put, runs: 1, warnings: 1},
-		"own lease and increment": {mode: "lease", op: OpIncrement("k", 1), runs: 1},
-		"external":                {mode: "no window", op: put, runs: 1, warnings: 1},
+		"put":                  {mode: "plain", op: put, runs: 2},
+		"delete":               {mode: "plain", op: OpDelete("k"), runs: 2},
+		"increment":            {mode: "plain", op: OpIncrement("k", -1), runs: 1},
+		"append":               {mode: "plain", op: OpAppend("k", []byte("1")), runs: 1},
+		"another key":          {mode: "plain", op: OpPut("other", nil), runs: 1},
+		"own write to the key": {mode: "plain", op: put, writesDirectly: true, runs: 1, warnings: 1},
+		"own lease":            {mode: "lease", op: put, runs: 1, warnings: 1},
+		"own lease and delete": {mode: "lease", op: OpDelete("k"), runs: 1},
+		"external":             {mode: "no window", op: put, runs: 1, warnings: 1},
 	} {
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			f.store("k", "1")

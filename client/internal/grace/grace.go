@@ -17,11 +17,14 @@ const Period = 5 * time.Second
 
 // Extend returns a context that is cancelled one Period after ctx is done. If ctx is
 // already done, the grace period starts now.
-func Extend(ctx context.Context) (context.Context, context.CancelFunc) {
+func Extend(ctx context.Context) (context.Context, context.CancelFunc) { return ExtendBy(ctx, Period) }
+
+// ExtendBy is like [Extend], with another period.
+func ExtendBy(ctx context.Context, period time.Duration) (context.Context, context.CancelFunc) {
 	extended, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
 		select {
-		case <-time.After(Period):
+		case <-time.After(period):
 			cancel(ContextError(ctx))
 		case <-extended.Done():
 		}

@@ -34,6 +34,23 @@ func (j *job) notGranted(err error) error {
 	return e
 }
 
+// unanswered returns the error for a run whose request for the lease timed out.
+func (j *job) unanswered(cause error, released bool) error {
+	e, ok := errors.AsType[*client.Error](cause)
+	if !ok {
+		return cause
+	}
+	e.Op = "once"
+	if released {
+		e.Code, e.Outcome = client.CodeUnavailable, client.NotApplied
+		e.Message = "the cluster responded too late; the command was not started, and any lease has been released"
+		return e
+	}
+	e.Message = "the command was not started, but a lease may have been granted; if the run becomes uncertain, use " +
+		"`kvclient inbox resolve " + j.identity() + " --not-applied`"
+	return e
+}
+
 // failed returns the error for an unsuccessful run. releaseErr is the reason that the lease was not
 // released, or nil if it was released.
 func (j *job) failed(result supervise.Result, releaseErr error) error {

@@ -38,6 +38,9 @@ func (j *job) run(ctx context.Context) error {
 	defer j.app.closeBriefly(c)
 	requested := supervise.Now()
 	grant, receipt, err := j.consumer(c).Begin(starting, j.message())
+	if client.OutcomeOf(err) == client.Unknown && !j.rerunnable {
+		return j.releaseLateGrant(ctx, c, err)
+	}
 	if err != nil {
 		return j.notGranted(err)
 	}
@@ -58,6 +61,15 @@ func (j *job) run(ctx context.Context) error {
 		}
 		return j.recordSuccess(grant)
 	})
+}
+
+// releaseLateGrant closes the client after a request for the lease got no response. Closing releases a
+// lease that is granted late, which would otherwise make a run uncertain that never started.
+func (j *job) releaseLateGrant(ctx context.Context, c *client.Client, cause error) error {
+	j.app.hint("the command was not started; waiting up to %v for the cluster, to release any lease", j.lease)
+	ctx, cancel := context.WithTimeout(ctx, j.lease)
+	defer cancel()
+	return j.unanswered(cause, c.Close(ctx) == nil)
 }
 
 func (j *job) consumer(c *client.Client) *client.Consumer {

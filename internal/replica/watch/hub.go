@@ -32,6 +32,8 @@ type Hub struct {
 	watchers map[*Watcher]struct{}
 	// waiting holds the watchers that have read all of the history.
 	waiting rangeIndex
+	// turnover is the size of the changes since the watchers' Aging channels were signaled.
+	turnover int
 }
 
 // update describes a published state: its revision, and the mutations since the previous update.
@@ -105,6 +107,18 @@ func (h *Hub) add(c *chunk) {
 		h.waiting.removeIf(c.affects, wake)
 	}
 	h.history.add(c)
+	h.noteTurnover(c.bytes)
+}
+
+func (h *Hub) noteTurnover(bytes int) {
+	h.turnover += bytes
+	if h.turnover < h.history.limit/4 {
+		return
+	}
+	h.turnover = 0
+	for w := range h.watchers {
+		signal(w.aging)
+	}
 }
 
 // skipTo discards the history unless it ends at the given revision. Waiting watchers are woken and

@@ -21,6 +21,7 @@ type Watcher struct {
 	keys   Range
 	prefix string
 	ready  chan struct{}
+	aging  chan struct{}
 	// batchStart is the position at which the last batch with events began.
 	batchStart position
 
@@ -65,7 +66,8 @@ func (h *Hub) Watch(keys Range, after uint64) (*Watcher, error) {
 	if after < h.history.floor {
 		return nil, ErrHistoryGone
 	}
-	w := &Watcher{hub: h, keys: keys, prefix: keys.prefix(), ready: make(chan struct{}, 1), position: position{revision: after}}
+	w := &Watcher{hub: h, keys: keys, prefix: keys.prefix(), position: position{revision: after},
+		ready: make(chan struct{}, 1), aging: make(chan struct{}, 1)}
 	h.watchers[w] = struct{}{}
 	signal(w.ready)
 	return w, nil
@@ -84,6 +86,10 @@ func (w *Watcher) Close() {
 
 // Ready returns a channel that is signaled when the Next method may have something new to return.
 func (w *Watcher) Ready() <-chan struct{} { return w.ready }
+
+// Aging returns a channel that is signaled whenever a quarter of the history has been replaced. A
+// client that last heard of an earlier revision may soon be unable to resume from it on another node.
+func (w *Watcher) Aging() <-chan struct{} { return w.aging }
 
 // stopWaiting wakes the watcher. The hub passes the last revision that is known to have no events
 // for the watcher.

@@ -19,6 +19,8 @@ const (
 	defaultHeartbeat = 10 * time.Second
 	minHeartbeat     = 250 * time.Millisecond
 	maxHeartbeat     = time.Minute
+	// hurriedHeartbeat is the interval while other keys quickly replace the history.
+	hurriedHeartbeat = time.Second
 )
 
 var (
@@ -177,9 +179,14 @@ func (w *watchStream) follow(ctx context.Context, watcher *watch.Watcher) error 
 	interval := heartbeatOf(w.request)
 	heartbeat := time.NewTimer(interval)
 	defer heartbeat.Stop()
+	aging, lastSent := watcher.Aging(), time.Now()
 	for {
 		due := false
 		select {
+		case <-aging:
+			heartbeat.Reset(min(interval, hurriedHeartbeat) - time.Since(lastSent))
+			aging = nil
+			continue
 		case <-watcher.Ready():
 		case <-heartbeat.C:
 			due = true
@@ -199,6 +206,7 @@ func (w *watchStream) follow(ctx context.Context, watcher *watch.Watcher) error 
 		}
 		if sent {
 			heartbeat.Reset(interval)
+			aging, lastSent = watcher.Aging(), time.Now()
 		}
 	}
 }

@@ -162,6 +162,26 @@ func TestHeartbeatAdvancesRevisionOfIdleWatch(t *testing.T) {
 	})
 }
 
+// Otherwise the watch could not resume after its node's crash, although it has missed nothing.
+func TestIdleWatchKeepsAPositionInsideTheHistory(t *testing.T) {
+	const historyBytes = 64 << 10
+	smallHistory := func(m *Node) { m.Tuning.WatchHistoryBytes = historyBytes }
+	Run(t, 1, smallHistory, func(t *testing.T, c *Cluster) {
+		c.Settled(transport.Caller{}, Put("other", "1"))
+		w := watchAs(t, c.Leader(), "", prefixA()).started(t)
+		for range 2 {
+			start := time.Now()
+			for range 16 {
+				c.Settled(transport.Caller{}, Put("other", strings.Repeat("x", historyBytes/8)))
+			}
+			resumed := prefixA()
+			resumed.Mode, resumed.AfterRevision = kvoncev1.WatchRequest_AFTER_REVISION, (<-w).GetRevision()
+			require.LessOrEqual(t, time.Since(start), 2*time.Second)
+			watchAs(t, c.Leader(), "", resumed).started(t)
+		}
+	})
+}
+
 func TestErrorsForInvalidWatchesExplainTheCause(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.Settled(transport.Caller{}, Put("k", "v"))

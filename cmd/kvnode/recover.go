@@ -62,7 +62,7 @@ func (m *Main) runRecover(args []string) error {
 	case s.Alone:
 		m.out.Printf("\nThis node is the only voter of its cluster: there is nothing to recover. Start it:\n  kvnode --id %s --data-dir %s\n", s.ID, o.dir)
 		if s.State.Inbox().AllPaused() { // This may be the repetition of an interrupted recovery.
-			m.reportPause(true, datadir.Pauses{})
+			m.reportPause(true, datadir.PausesOf(s.State))
 		}
 	case o.confirm:
 		m.out.Printf(recoveredText, s.Successor, s.ID, o.dir, o.dir, s.Successor)

@@ -116,7 +116,7 @@ func TestSubcommandsAcceptNodeConfigFile(t *testing.T) {
 
 	paused := filepath.Join(dir, "paused")
 	requireOutput("resume --all", "restore", saved, "--config", config, "--data-dir", paused)
-	requireOutput("resume --all", "recover", "--config", config, "--data-dir", paused, "--confirm")
+	requireOutput("All consumers were already paused", "recover", "--config", config, "--data-dir", paused, "--confirm")
 
 	require.NoError(t, os.WriteFile(config, []byte(text+"confirm: true\n"), 0o600))
 	requireOutput("confirm: unknown option", "recover", "--config", config)

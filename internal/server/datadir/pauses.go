@@ -9,6 +9,8 @@ import (
 // difference, so a restore or recovery reports it to the operator.
 type Pauses struct {
 	Paused, Running []string
+	// All is set if all consumers are paused, and none was resumed since.
+	All bool
 }
 
 // PausesOf returns the pauses of s, in the order of the consumers' names.
@@ -22,5 +24,6 @@ func PausesOf(s *fsm.State) (p Pauses) {
 		}
 		return true
 	})
+	p.All = box.AllPaused() && len(p.Running) == 0
 	return p
 }

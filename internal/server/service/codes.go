@@ -156,8 +156,8 @@ var inboxMessages = map[string]string{
 		"or hold a whole consumer with 'kvclient inbox pause'", inbox.MaxStops),
 }
 
-// allPausedMessage replaces the message for a paused consumer while all are paused. Whoever reads
-// it may not know of the restore, and has paused nothing.
+// allPausedMessage replaces the message for a paused consumer while all are paused. The reader
+// may not know of the restore, and has paused nothing.
 const allPausedMessage = "the consumer is paused, because all consumers are paused, probably by a restore or recovery; " +
 	"retry after an operator follows docs/operations/incidents.md#resume-after-a-restore-or-recovery " +
 	"and runs 'kvclient inbox resume --all'"

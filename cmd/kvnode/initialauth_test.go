@@ -124,3 +124,11 @@ func TestRestoredClusterIgnoresInitialAuth(t *testing.T) {
 	f.await(1, true, "")
 	require.Equal(t, http.StatusNotFound, f.statusOf("/v1/kv/missing", ""))
 }
+
+func TestInitialAuthOfOneFounderSuffices(t *testing.T) {
+	f := newFounders(t, 2)
+	f.start(1) // This node leads, because the other waits longer.
+	f.start(2, "--election-timeout=10s", "--heartbeat-timeout=10s", "--initial-auth")
+	f.await(1, true, "")
+	require.Equal(t, http.StatusUnauthorized, f.statusOf("/v1/kv/k", ""))
+}

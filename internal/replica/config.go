@@ -33,8 +33,6 @@ type Config struct {
 	Remotes   Remotes
 	// Genesis is the initial state of a new cluster, without its incarnation.
 	Genesis fsm.Genesis
-	// InitialAuth is true if a cluster that this node founds starts with authentication enabled.
-	InitialAuth bool
 	// Confirmed tracks which committed entries the other nodes are known to have on disk.
 	Confirmed *Confirmations
 	// Directories is optional. The replica keeps it up to date with the node records in the
@@ -65,6 +63,8 @@ type Peers interface {
 	// Cluster returns the cluster incarnation that is recorded in the data directory, or zero. It
 	// can be called before the state is loaded.
 	Cluster() fsm.Incarnation
+	// InitialAuth reports whether a new cluster starts with authentication enabled.
+	InitialAuth() bool
 	// Verify returns an error if the node at the address cannot be the member with that id.
 	Verify(ctx context.Context, id, address string) error
 	// FeatureLevel queries the highest feature level that a member supports.

@@ -45,7 +45,7 @@ type leadership struct {
 	records func() []fsm.Node
 	// genesis is the initial state of a new cluster, without its incarnation.
 	genesis     fsm.Genesis
-	initialAuth bool // see Config.InitialAuth
+	initialAuth func() bool // see Peers.InitialAuth
 	// correctAddresses updates the addresses of members that have moved.
 	correctAddresses func(context.Context)
 	pace             func(context.Context) // see pacer

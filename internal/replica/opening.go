@@ -62,7 +62,7 @@ func (l *leadership) commitMinLevel(ctx context.Context) error {
 	if item := l.settingsForRise(view, fsm.MinServingLevel); item != nil {
 		entry.Items = []fsm.Item{*item}
 	}
-	enablesAuth := l.initialAuth && !founded(view)
+	enablesAuth := !founded(view) && l.initialAuth()
 	if enablesAuth {
 		entry.Items = append(entry.Items, initialAuthItem())
 	}

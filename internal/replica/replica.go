@@ -110,7 +110,7 @@ func New(c Config) (*Replica, error) {
 	r.applyLag = &applyLag{raft: r.raft, machine: r.machine, log: logthrottle.Logger{Unthrottled: c.Log}}
 	r.transport.SetHold(r.applyLag.hold)
 	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
-		records: c.Peers.Records, genesis: c.Genesis, initialAuth: c.InitialAuth, log: c.Log}
+		records: c.Peers.Records, genesis: c.Genesis, initialAuth: c.Peers.InitialAuth, log: c.Log}
 	r.digestCheck.configuration, r.lead.digestCheck = r.Members, r.digestCheck
 	r.pacer = newPacer(r)
 	r.lead.correctAddresses, r.lead.pace = r.CorrectAddresses, r.pacer.run

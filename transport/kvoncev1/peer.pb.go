@@ -122,7 +122,9 @@ type PeerHello struct {
 	Contested [][]byte `protobuf:"bytes,20,rep,name=contested,proto3" json:"contested,omitempty"`
 	// The data directory IDs of the current voters. They let a node whose data directory was wiped
 	// detect that it is not a voter.
-	Voters        []*PeerFolder `protobuf:"bytes,21,rep,name=voters,proto3" json:"voters,omitempty"`
+	Voters []*PeerFolder `protobuf:"bytes,21,rep,name=voters,proto3" json:"voters,omitempty"`
+	// The node was started with --initial-auth.
+	InitialAuth   bool `protobuf:"varint,22,opt,name=initial_auth,json=initialAuth,proto3" json:"initial_auth,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -302,6 +304,13 @@ func (x *PeerHello) GetVoters() []*PeerFolder {
 		return x.Voters
 	}
 	return nil
+}
+
+func (x *PeerHello) GetInitialAuth() bool {
+	if x != nil {
+		return x.InitialAuth
+	}
+	return false
 }
 
 // PeerAddress is the Raft address of a node.
@@ -1564,7 +1573,7 @@ var File_kvonce_v1_peer_proto protoreflect.FileDescriptor
 
 const file_kvonce_v1_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x14kvonce/v1/peer.proto\x12\tkvonce.v1\x1a\x16kvonce/v1/kvonce.proto\"\x97\a\n" +
+	"\x14kvonce/v1/peer.proto\x12\tkvonce.v1\x1a\x16kvonce/v1/kvonce.proto\"\xba\a\n" +
 	"\tPeerHello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x126\n" +
 	"\apurpose\x18\x02 \x01(\x0e2\x1c.kvonce.v1.PeerHello.PurposeR\apurpose\x12!\n" +
@@ -1588,7 +1597,8 @@ const file_kvonce_v1_peer_proto_rawDesc = "" +
 	"\n" +
 	"has_leader\x18\x13 \x01(\bR\thasLeader\x12\x1c\n" +
 	"\tcontested\x18\x14 \x03(\fR\tcontested\x12-\n" +
-	"\x06voters\x18\x15 \x03(\v2\x15.kvonce.v1.PeerFolderR\x06voters\"B\n" +
+	"\x06voters\x18\x15 \x03(\v2\x15.kvonce.v1.PeerFolderR\x06voters\x12!\n" +
+	"\finitial_auth\x18\x16 \x01(\bR\vinitialAuth\"B\n" +
 	"\aPurpose\x12\x17\n" +
 	"\x13PURPOSE_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05PROBE\x10\x01\x12\b\n" +

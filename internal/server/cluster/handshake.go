@@ -33,6 +33,7 @@ type handshake struct {
 	replica  *replica.Replica    // nil until the replica has started
 	known    map[string]fsm.Node // what peers reported about themselves
 	secured  map[string]bool     // whether each peer has a certificate
+	peerAuth bool                // a peer was started with --initial-auth
 	exitErr  error               // why this node left the cluster
 }
 
@@ -157,6 +158,7 @@ func (hs *handshake) Local() *kvoncev1.PeerHello {
 		Contested:         wireIDs(hs.identity.Contested),
 		Confirmed:         hs.confirmed.List(members),
 		HasCertificate:    hs.config.HasCertificate,
+		InitialAuth:       hs.config.InitialAuth,
 		Addresses:         append([]*kvoncev1.PeerAddress{{NodeId: hs.config.ID, RaftAddress: hs.config.AdvertiseRaft}}, hs.addresses.verified(members)...),
 	}
 	if hs.identity.Cluster != (datadir.ID{}) {
@@ -315,6 +317,15 @@ func (hs *handshake) Learned(h *kvoncev1.PeerHello, _ string) {
 		hs.confirmed.Heard(h.GetConfirmed())
 	}
 	hs.known[n.ID], hs.secured[n.ID] = n, h.GetHasCertificate()
+	hs.peerAuth = hs.peerAuth || h.GetInitialAuth()
+}
+
+// InitialAuth reports whether this node or a peer wants a new cluster to start with authentication.
+// One is enough, so that the result does not depend on which founder wins the first election.
+func (hs *handshake) InitialAuth() bool {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	return hs.config.InitialAuth || hs.peerAuth
 }
 
 // uncertified returns the members that did not report a TLS certificate when they last connected.

@@ -34,7 +34,7 @@ type Node struct {
 	Joins       bool          // see replica.Config
 	ShipsLog    bool          // see replica.Config
 	Unheard     atomic.Bool   // Simulates that no leader has received this node's record yet.
-	InitialAuth bool          // see replica.Config
+	InitialAuth bool          // see replica.Peers
 	// BeforeRead, if set, is called before a log entry is read. Its error fails the read.
 	BeforeRead atomic.Pointer[func(index uint64) error]
 	// Replica is nil while the node is down.
@@ -78,7 +78,6 @@ func (c *Cluster) open(m *Node) {
 		Genesis: fsm.Genesis{ClusterName: "test", Settings: settings},
 		Joins:   m.Joins, Remotes: others, Confirmed: &replica.Confirmations{},
 		ShipsLog:     m.ShipsLog,
-		InitialAuth:  m.InitialAuth,
 		PrepareLevel: func(uint64) error { return nil },
 		Now:          func() time.Time { return time.Now().Add(time.Duration(m.Ahead.Load())) },
 		Log:          m.logger(), Fatal: func(err error) { m.Fatal <- err },

@@ -16,6 +16,7 @@ type peers struct {
 }
 
 func (p peers) Records() []fsm.Node      { return p.others.c.records() }
+func (p peers) InitialAuth() bool        { return p.self.InitialAuth }
 func (p peers) Cluster() fsm.Incarnation { return p.self.View().Incarnation() }
 
 func (peers) Verify(context.Context, string, string) error   { return nil }

@@ -125,10 +125,14 @@ func TestRestoredClusterIgnoresInitialAuth(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, f.statusOf("/v1/kv/missing", ""))
 }
 
+// Either founder may win the first election, so each has the flag once.
 func TestInitialAuthOfOneFounderSuffices(t *testing.T) {
-	f := newFounders(t, 2)
-	f.start(1) // This node leads, because the other waits longer.
-	f.start(2, "--election-timeout=10s", "--heartbeat-timeout=10s", "--initial-auth")
-	f.await(1, true, "")
-	require.Equal(t, http.StatusUnauthorized, f.statusOf("/v1/kv/k", ""))
+	for flagged := 1; flagged <= 2; flagged++ {
+		f := newFounders(t, 2)
+		for i := 1; i <= 2; i++ {
+			f.start(i, "--initial-auth="+strconv.FormatBool(i == flagged))
+		}
+		f.await(1, true, "")
+		require.Equal(t, http.StatusUnauthorized, f.statusOf("/v1/kv/k", ""), "n%d has the flag", flagged)
+	}
 }

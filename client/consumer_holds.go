@@ -29,6 +29,8 @@ func (h *holds) note(op, key string, resp *inboxResponse, err error) {
 		h.pauseReports.Add(1)
 	case err != nil && hasCodeOf(err, ErrStopped):
 		h.setStopped(key, true)
+	case op == "extend" && err == nil && h.anyStopped.Load():
+		h.setStopped(key, false)
 	case op == "begin" && resp.result() != nil:
 		if resp.result().GetStatus() == kvoncev1.InboxResult_GRANTED {
 			h.paused.Store(false)

@@ -243,6 +243,8 @@ func (g *Grant) extendUntil(ctx context.Context) {
 		switch {
 		case err == nil:
 			wait = g.untilRenewal()
+		case g.outlivesLease && errors.Is(err, ErrStopped): // The operator may lift the stop.
+			wait = retryAfter
 		case rejected:
 			return
 		case g.remaining() <= 0:

@@ -319,3 +319,17 @@ func TestDefaultLeaseOutlastsTheCallersDeadline(t *testing.T) {
 		require.Equal(t, "2", f.value("count"))
 	})
 }
+
+func TestBriefStopDoesNotRepeatTheHandler(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		var runs atomic.Int64
+		stopBriefly := func() {
+			succeeds(t)(f.Inbox().Stop(t.Context(), "c", payment.Key, ""))
+			time.Sleep(defaultLease / 2)
+			succeeds(t)(f.Inbox().Unstop(t.Context(), "c", payment.Key))
+		}
+		h := preceded(sync.OnceFunc(stopBriefly), countingRuns(&runs, 3*defaultLease))
+		require.NoError(t, handleOnce(t.Context(), f.Consumer("c"), payment, h).err)
+		require.EqualValues(t, 1, runs.Load())
+	})
+}

@@ -34,7 +34,7 @@ func (j *job) notGranted(err error) error {
 	return e
 }
 
-// unanswered returns the error for a run whose request for the lease timed out.
+// unanswered returns the error for a run whose request for the lease timed out or was interrupted.
 func (j *job) unanswered(cause error, released bool) error {
 	e, ok := errors.AsType[*client.Error](cause)
 	if !ok {
@@ -43,7 +43,7 @@ func (j *job) unanswered(cause error, released bool) error {
 	e.Op = "once"
 	if released {
 		e.Code, e.Outcome = client.CodeUnavailable, client.NotApplied
-		e.Message = "the cluster responded too late; the command was not started, and any lease has been released"
+		e.Message = "the cluster did not respond in time; the command was not started, and any lease has been released"
 		return e
 	}
 	e.Message = "the command was not started, but a lease may have been granted; if the run becomes uncertain, use " +

@@ -14,6 +14,9 @@ import (
 // exitTimedOut is the code with which timeout(1) reports that it has stopped its command.
 const exitTimedOut = 124
 
+// signalledCloseTimeout is less than the 10 s that Docker allows between SIGTERM and SIGKILL.
+const signalledCloseTimeout = 8 * time.Second
+
 // job is one invocation of "kvclient once". In the inbox, each job is represented by a consumer,
 // and each run of the job by a message.
 type job struct {
@@ -66,10 +69,13 @@ func (j *job) run(ctx context.Context) error {
 // releaseLateGrant closes the client after a request for the lease got no response. Closing releases a
 // lease that is granted late, which would otherwise make a run uncertain that never started.
 func (j *job) releaseLateGrant(ctx context.Context, c *client.Client, cause error) error {
-	j.app.hint("the command was not started; waiting up to %v for the cluster, to release any lease", j.lease)
-	ctx, cancel := context.WithTimeout(ctx, j.lease)
+	j.app.hint("the command was not started; waiting for the cluster, to release any lease")
+	limited, cancel := context.WithTimeout(context.Background(), j.lease)
 	defer cancel()
-	return j.unanswered(cause, c.Close(ctx) == nil)
+	// A signal shortens the wait, but still leaves time for a response.
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(signalledCloseTimeout, cancel) })
+	defer stop()
+	return j.unanswered(cause, c.Close(limited) == nil)
 }
 
 func (j *job) consumer(c *client.Client) *client.Consumer {

@@ -127,12 +127,15 @@ func TestRestoredClusterIgnoresInitialAuth(t *testing.T) {
 
 // Either founder may win the first election, so each has the flag once.
 func TestInitialAuthOfOneFounderSuffices(t *testing.T) {
+	slow.Test(t)
 	for flagged := 1; flagged <= 2; flagged++ {
-		f := newFounders(t, 2)
-		for i := 1; i <= 2; i++ {
-			f.start(i, "--initial-auth="+strconv.FormatBool(i == flagged))
-		}
-		f.await(1, true, "")
-		require.Equal(t, http.StatusUnauthorized, f.statusOf("/v1/kv/k", ""), "n%d has the flag", flagged)
+		t.Run("n"+strconv.Itoa(flagged), func(t *testing.T) {
+			f := newFounders(t, 2)
+			for i := 1; i <= 2; i++ {
+				f.start(i, "--initial-auth="+strconv.FormatBool(i == flagged))
+			}
+			f.await(1, true, "")
+			require.Equal(t, http.StatusUnauthorized, f.statusOf("/v1/kv/k", ""))
+		})
 	}
 }

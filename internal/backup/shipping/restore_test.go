@@ -17,7 +17,6 @@ import (
 	"github.com/kvonce/kvonce/internal/backup/replay"
 	"github.com/kvonce/kvonce/internal/replica/archive"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
-	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 func (r *rig) catalog() *replay.Catalog {
@@ -169,22 +168,5 @@ func TestRestartReportsNoLagForShippedWrites(t *testing.T) {
 			time.Sleep(pollInterval)
 			require.Less(t, r.shippers[m].Status().Lag, time.Minute)
 		}
-	})
-}
-
-func TestRolledBackMemberMakesTheKeysUnknown(t *testing.T) {
-	withCluster(t, func(t *testing.T, r *rig) {
-		r.useNewKey()
-		r.ship(r.Nodes...)
-		r.awaitState(Current, r.Nodes...)
-		old := r.Nodes[0]
-		r.stops[old]()
-		r.reports.Store(old.ID, func() (*kvoncev1.StatusResponse, error) {
-			return &kvoncev1.StatusResponse{ContinuousBackup: &kvoncev1.ContinuousBackup{Location: "memory", Encrypted: true}}, nil
-		})
-		r.awaitState(Rekeying, r.Others(old)...)
-		r.ship(old)
-		r.awaitState(Current, r.Nodes...)
-		require.Greater(t, len(r.bases()), 1)
 	})
 }

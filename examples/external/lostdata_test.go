@@ -42,7 +42,7 @@ func runRepair(ctx context.Context, c *client.Client, source client.Source, debi
 		}
 		return debit(ctx, w)
 	}
-	return c.Consumer("debits-repair").Run(ctx, source, repair)
+	return c.Consumer("debits-repair", client.WithoutLease()).Run(ctx, source, repair)
 }
 
 func TestRepairProgramIsTheDocumentedOne(t *testing.T) {

@@ -41,7 +41,7 @@ func (j *job) run(ctx context.Context) error {
 	defer j.app.closeBriefly(c)
 	requested := supervise.Now()
 	grant, receipt, err := j.consumer(c).Begin(starting, j.message())
-	if client.OutcomeOf(err) == client.Unknown && !j.rerunnable {
+	if isUnanswered(err) && !j.rerunnable {
 		return j.releaseLateGrant(ctx, c, err)
 	}
 	if err != nil {
@@ -64,6 +64,13 @@ func (j *job) run(ctx context.Context) error {
 		}
 		return j.recordSuccess(grant)
 	})
+}
+
+// isUnanswered reports whether a request may have run without a response. The cluster's verdict that a
+// run is uncertain has an unknown outcome too.
+func isUnanswered(err error) bool {
+	_, decided := errors.AsType[*client.MessageError](err)
+	return !decided && client.OutcomeOf(err) == client.Unknown
 }
 
 // releaseLateGrant closes the client after a request for the lease got no response. Closing releases a

@@ -204,11 +204,14 @@ func (g *Grant) keepAlive() (stop func()) {
 	if !g.consumer.extended {
 		return func() {}
 	}
-	ctx, cancel := g.renewalContext()
+	wanted, cancel := context.WithCancel(context.Background())
 	stopped := make(chan struct{})
 	// Most handlers finish before the first renewal, and then need no goroutine.
 	first := time.AfterFunc(g.untilRenewal(), func() {
 		defer close(stopped)
+		ctx, end := g.renewalContext()
+		defer end()
+		context.AfterFunc(wanted, end)
 		g.extendUntil(ctx)
 	})
 	return func() {
@@ -223,7 +226,7 @@ func (g *Grant) keepAlive() (stop func()) {
 const renewalAfterDeadline = time.Minute
 
 func (g *Grant) renewalContext() (context.Context, context.CancelFunc) {
-	if g.outlivesLease { // Only the goroutine that starts the renewal sets this field.
+	if g.outlivesLease { // This field is set before any renewal starts.
 		return grace.ExtendBy(g.parent, renewalAfterDeadline)
 	}
 	return context.WithCancel(g.Context())

@@ -96,7 +96,11 @@ func (t *task) beginContext(ctx context.Context) (context.Context, context.Cance
 // interruption returns the reason why the handler must not start with the grant g, or nil if the
 // handler may start.
 func (t *task) interruption(g *Grant) error {
-	return interruptionOf(append(slices.Clip(t.interrupts()), g.Context()))
+	ctx := g.parent
+	if t.consumer.exclusive || g.remaining() <= 0 { // Otherwise the grant needs no context of its own.
+		ctx = g.Context()
+	}
+	return interruptionOf(append(slices.Clip(t.interrupts()), ctx))
 }
 
 func interruptionOf(interrupts []context.Context) error {

@@ -26,7 +26,7 @@ type directCalls struct {
 // noteRead records a read if ctx belongs to a handler of the same cluster.
 func (c *Client) noteRead(ctx context.Context, r keyRead) {
 	s, ok := ctx.Value(readSetKey{}).(*readSet)
-	if !ok || !c.sharesClusterWith(s.client) {
+	if !ok || !c.mayShareClusterWith(s.client) {
 		return
 	}
 	s.mu.Lock()
@@ -40,8 +40,14 @@ func (c *Client) noteRead(ctx context.Context, r keyRead) {
 	s.direct.reads[r.key] = r
 }
 
-func (c *Client) sharesClusterWith(other *Client) bool {
-	return c == other || bytes.Equal(c.clusterID(), other.clusterID())
+// mayShareClusterWith is also true if the other client has not connected yet. If that is wrong, the
+// handler loses one race, after which the cluster is known.
+func (c *Client) mayShareClusterWith(other *Client) bool {
+	if c == other {
+		return true
+	}
+	otherID := other.clusterID()
+	return len(otherID) == 0 || bytes.Equal(c.clusterID(), otherID)
 }
 
 func (c *Client) clusterID() []byte {

@@ -26,25 +26,30 @@ func afterClientGet(c *Client, key string, write func(ctx context.Context, w *Wo
 }
 
 func TestClientGetInAHandlerLosesNoUpdate(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		const messages = 12
-		second := f.connect()
-		defer second.shutDown()
-		for mode, reader := range map[string]*Client{"plain": f.Client, "leaseless": second} {
-			c := f.Consumer(mode, append(allModes[mode], WithMaxAttempts(1))...)
-			h := afterClientGet(reader, mode, func(_ context.Context, w *Work, value []byte) {
-				time.Sleep(time.Millisecond)
-				w.Txn.Then(OpPut(mode, append(value, 'x')))
+	const messages = 12
+	for mode, options := range unleasedModes {
+		for _, readsThroughAnother := range []bool{false, true} {
+			withInbox(t, func(t *testing.T, f *inboxFixture) {
+				reader := f.Client
+				if readsThroughAnother { // Without a lease, the consumer's client has not connected yet.
+					reader = f.connect()
+					defer reader.shutDown()
+				}
+				c := f.Consumer("c", append(options, WithMaxAttempts(1))...)
+				h := afterClientGet(reader, "k", func(_ context.Context, w *Work, value []byte) {
+					time.Sleep(time.Millisecond)
+					w.Txn.Then(OpPut("k", append(value, 'x')))
+				})
+				var workers sync.WaitGroup
+				for i := range messages {
+					workers.Go(func() { assert.NoError(t, handleOnce(t.Context(), c, Message{Key: strconv.Itoa(i)}, h).err) })
+				}
+				workers.Wait()
+				require.Equal(t, strings.Repeat("x", messages), f.value("k"), mode)
+				require.NotContains(t, f.log.String(), "Client.Get")
 			})
-			var workers sync.WaitGroup
-			for i := range messages {
-				workers.Go(func() { assert.NoError(t, handleOnce(t.Context(), c, Message{Key: strconv.Itoa(i)}, h).err) })
-			}
-			workers.Wait()
-			require.Equal(t, strings.Repeat("x", messages), f.value(mode))
 		}
-		require.NotContains(t, f.log.String(), "Client.Get")
-	})
+	}
 }
 
 func TestClientGetIsGuardedOnlyIfARerunIsHarmless(t *testing.T) {

@@ -58,6 +58,13 @@ func (b *binary) run(stdin string, args ...string) result {
 	return result{cmd.ProcessState.ExitCode(), out.String(), errs.String()}
 }
 
+func (b *binary) mustRun(stdin string, args ...string) string {
+	b.t.Helper()
+	r := b.run(stdin, args...)
+	require.Zero(b.t, r.code, "%v: %s", args, r.stderr)
+	return r.stdout
+}
+
 // step is a command with its expected exit code and output.
 type step struct {
 	stdin string

@@ -52,13 +52,6 @@ func (w *watchProcess) status() syscall.WaitStatus {
 	return w.ProcessState.Sys().(syscall.WaitStatus)
 }
 
-func (b *binary) mustRun(stdin string, args ...string) string {
-	b.t.Helper()
-	r := b.run(stdin, args...)
-	require.Zero(b.t, r.code, "%v: %s", args, r.stderr)
-	return r.stdout
-}
-
 func TestWatchCommand(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1, Flags: []string{"--watch-history-bytes=65536"}})

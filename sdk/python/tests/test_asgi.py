@@ -3,11 +3,12 @@
 import asyncio
 import base64
 import hashlib
+import json
 import time
 
 import kvonce
 import pytest
-from kvonce.asgi import IdempotencyMiddleware
+from kvonce.asgi import ANONYMOUS, IdempotencyMiddleware
 from support import Nodes, granted, ok, problem
 
 
@@ -20,7 +21,7 @@ class Server:
     def __init__(self, app, nodes=None, **options):
         self.nodes, self.sent = nodes or Nodes(), []
         self.disconnect = asyncio.Event()
-        defaults = {"client": self.nodes.client(kvonce.AsyncClient), "service": "s", "principal": lambda _: ""}
+        defaults = {"client": self.nodes.client(kvonce.AsyncClient), "service": "s", "principal": lambda _: ANONYMOUS}
         self.middleware = IdempotencyMiddleware(app, **defaults | options)
 
     async def post(self, *headers, event=None, **scope):
@@ -297,6 +298,33 @@ def test_a_placeholder_principal_is_not_shared(principal):
     with pytest.raises(ValueError, match=r"principal returned 'None', .* authenticate"):
         asyncio.run(server.post())
     assert server.nodes.calls() == []
+
+
+def test_an_empty_principal_is_not_shared():
+    server = Server(lambda _, __, send: respond(send), principal=lambda _: "")
+    with pytest.raises(ValueError, match=r"principal returned an empty string; authenticate .*kvonce.asgi.ANONYMOUS"):
+        server.run()
+    assert server.nodes.calls() == []
+
+
+@pytest.mark.parametrize(
+    ("principal", "options", "key"),
+    [
+        (ANONYMOUS, {}, "request 0:,4:POST,1:/,1:k,"),
+        (ANONYMOUS, {"key": lambda *_: "id"}, "id"),
+        ("", {"key": lambda *_: "id"}, "id"),
+    ],
+)
+def test_public_endpoints_and_webhooks_have_the_keys_of_the_empty_principal(principal, options, key):
+    server = Server(lambda _, __, send: respond(send), principal=lambda _: principal, **options)
+    assert server.run() == 201
+    assert server.nodes.requests[0].url.path == f"/v1/inbox/begin/s/{key}"
+
+
+def test_a_permanently_rejected_request_gets_a_status_that_callers_do_not_retry():
+    server = Server(None, Nodes(begin=[problem(409, "DEAD", "not_applied")]))
+    assert server.run() == 422
+    assert json.loads(server.body())["code"] == "DEAD"
 
 
 @pytest.mark.parametrize("principal", ["null@example.com", "nil-smith", "annulled:1", "nilé"])

@@ -8,7 +8,7 @@ from django.conf import settings
 from django.core.asgi import get_asgi_application
 from django.http import JsonResponse
 from django.urls import path
-from kvonce.asgi import IdempotencyMiddleware
+from kvonce.asgi import ANONYMOUS, IdempotencyMiddleware
 
 
 async def shielded(request):
@@ -26,7 +26,7 @@ async def plain(request):
 urlpatterns = [path("shielded", shielded), path("middleware", plain)]
 settings.configure(ROOT_URLCONF=__name__, DEBUG=True)
 django = get_asgi_application()
-wrapped = IdempotencyMiddleware(django, client=views.client, service="django", principal=lambda _: "", lease=60)
+wrapped = IdempotencyMiddleware(django, client=views.client, service="django", principal=lambda _: ANONYMOUS, lease=60)
 
 
 async def application(scope, receive, send):

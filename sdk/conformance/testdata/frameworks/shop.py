@@ -3,9 +3,12 @@
 import asyncio
 import os
 import urllib.request
+from collections.abc import Awaitable, Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import kvonce
+from kvonce.asgi import ANONYMOUS
 
 _opener = urllib.request.OpenerDirector()  # has no proxy, and does not load the system's CAs
 _opener.add_handler(urllib.request.HTTPHandler())
@@ -59,7 +62,19 @@ def charge(order: str, key: str) -> dict[str, str]:
 
 
 def user_of(scope: dict) -> str:
-    return dict(scope["headers"]).get(b"x-user", b"").decode()
+    """Without the header, the caller is anonymous. An empty header gives an empty principal."""
+    user = dict(scope["headers"]).get(b"x-user")
+    return ANONYMOUS if user is None else user.decode()
+
+
+class Authentication:
+    def __init__(self, app: Callable[..., Awaitable[None]]) -> None:
+        self._app = app
+
+    async def __call__(self, scope: dict, receive: object, send: object) -> None:
+        if scope["type"] == "http":
+            scope["user"] = SimpleNamespace(id=user_of(scope))
+        await self._app(scope, receive, send)
 
 
 class RateLimiter:

@@ -37,7 +37,10 @@ from ._middleware.stored_response import gone, record, rejection, replay
 from ._middleware.wait import Wait
 from ._stored_response import Problem, Response
 
-__all__ = ["IdempotencyMiddleware", "Problem", "nothing_done"]
+__all__ = ["ANONYMOUS", "IdempotencyMiddleware", "Problem", "nothing_done"]
+
+# The principal of a public endpoint. Its callers share keys and can receive each other's responses.
+ANONYMOUS = "\x00anonymous"
 
 _log = logging.getLogger("kvonce")
 
@@ -58,7 +61,8 @@ class IdempotencyMiddleware:
     Args:
         service: The inbox consumer that all instances of the service share.
         principal: Returns the authenticated caller, directly or as an awaitable. Callers with the
-            same principal share keys and can receive each other's responses.
+            same principal share keys and can receive each other's responses. It may be empty only
+            with `key`, so a public endpoint returns `ANONYMOUS`.
         applies_to: Selects the paths to deduplicate. It gets the path as the application's routes
             see it, without the root path. Default: all.
         key: Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID.
@@ -187,19 +191,28 @@ class IdempotencyMiddleware:
                 raise Problem(400, "INVALID_ARGUMENT", f"cannot fingerprint the request: {error}") from error
         return Digest(hashlib.sha256(data).digest())
 
-    async def _message_key(self, run: Run, request: Request, key: str) -> PrivateKey:
+    async def _identify_caller(self, run: Run) -> str:
         principal = self._principal(run.scope)
         principal = await principal if inspect.isawaitable(principal) else principal
         # A default or a placeholder would let callers see each other's responses.
         remedy = "authenticate before this middleware, and reject anonymous requests there"
         if not isinstance(principal, str):
             raise TypeError(f"principal must return a str, not {type(principal).__name__}; {remedy}")
+        if principal == ANONYMOUS:
+            return ""
+        if not principal and not self._key:  # A custom key, such as a webhook's ID, needs no caller.
+            remedy += ", or return kvonce.asgi.ANONYMOUS if the endpoint is public"
+            raise ValueError(f"principal returned an empty string; {remedy}")
         placeholder, only = placeholder_in(principal)
         if only:
             raise ValueError(f"principal returned {placeholder!r}, which looks like an unset variable; {remedy}")
         if placeholder:
             text = "a principal of %r contains the placeholder %r; check that the rest identifies the caller"
             self._warn_once(text, placeholder)
+        return principal
+
+    async def _message_key(self, run: Run, request: Request, key: str) -> PrivateKey:
+        principal = await self._identify_caller(run)
         build = custom_message_key if self._key else request.message_key
         # The principal may be a credential, such as an API key.
         return PrivateKey(build(principal, key), build(principal and "***", key))

@@ -27,7 +27,7 @@ def gone(headers: Headers) -> Problem:
 _REJECTIONS = {
     "IN_PROGRESS": (409, "the request is still in progress; retry later", "1"),
     "UNCERTAIN": (409, "an earlier attempt may have taken effect; an operator must resolve the request", "60"),
-    "DEAD": (409, "the request was permanently rejected", ""),
+    "DEAD": (422, "the request was permanently rejected", ""),
     "KEY_TOO_LONG": (414, "the path is too long to record", ""),
 }
 

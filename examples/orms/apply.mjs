@@ -1,12 +1,17 @@
-// The part that the examples for TypeORM, Sequelize, Kysely and Prisma share. See docs/sql/typescript.md.
-import { KvonceError, SqlInbox } from "kvonce";
+// The part that the examples for all libraries share. See docs/sql/typescript.md.
+import { inTransaction, KvonceError, SqlInbox } from "kvonce";
 
-export const inbox = new SqlInbox("postgres", "debits");
+const inbox = new SqlInbox("postgres", "debits");
 
-export async function apply(inTransaction, body, handle) {
+export async function setUp(db) {
+  await inbox.createSchema(db); // or put inbox.schema() in a migration
+  setInterval(() => inbox.cleanup(db).catch(console.error), 60_000).unref();
+}
+
+export async function apply(db, body, handle) {
   const event = JSON.parse(body);
   let rejection;
-  await inTransaction(async (tx) => {
+  await inTransaction(db, async (tx) => {
     await inbox.once(tx, event.id, () => handle(tx, event), { body }).catch((error) => {
       if (!(error instanceof KvonceError)) throw error;
       if (error.needsDeadLetter) rejection = error;

@@ -1,8 +1,8 @@
 // Applies a message once with Drizzle. See docs/sql/typescript.md.
 import { drizzle } from "drizzle-orm/node-postgres";
 import { integer, pgTable, text } from "drizzle-orm/pg-core";
-import { KvonceError, SqlInbox } from "kvonce";
 import pg from "pg";
+import { apply, setUp } from "./apply.mjs";
 
 const pool = new pg.Pool({ connectionTimeoutMillis: 60_000 });
 pool.on("error", console.error);
@@ -10,23 +10,9 @@ pool.on("connect", (client) => client.on("error", console.error));
 
 export const db = drizzle(pool);
 const debits = pgTable("debits", { payment: text(), cents: integer() });
-const inbox = new SqlInbox("postgres", "debits");
-await inbox.createSchema(db);
+await setUp(db);
 
-export async function receive(body) {
-  const event = JSON.parse(body);
-  async function debit(tx) {
-    await tx.insert(debits).values({ payment: event.id, cents: event.cents });
-  }
-
-  let rejection;
-  await db.transaction(async (tx) => {
-    await inbox.once(tx, event.id, debit, { body }).catch((error) => {
-      if (!(error instanceof KvonceError)) throw error;
-      if (error.needsDeadLetter) rejection = error;
-      else if (error.action !== "ack") throw error;
-    });
+export const receive = (body) =>
+  apply(db, body, async (tx, { id, cents }) => {
+    await tx.insert(debits).values({ payment: id, cents });
   });
-  if (rejection) throw rejection;
-  // Acknowledge the message only now.
-}

@@ -29,7 +29,7 @@ func TestSQLDrivers(t *testing.T) {
 		t.Run("typescript", func(t *testing.T) {
 			t.Parallel()
 			p := nodeProject(t, in.nodeDir, env)
-			p.copyExamples("orms", "knex.mjs", "drizzle.mjs")
+			p.copyExamples("orms", "apply.mjs", "knex.mjs", "drizzle.mjs")
 			p.write("all.mjs", doctest.Read(t, "sdk/typescript/test/sqlbuilders.mjs"))
 			p.nodeTest("all.mjs")
 		})
@@ -75,6 +75,9 @@ func testTypeScriptORMs(t *testing.T, nodeDir string, env []string) {
 		"checkJs": true, "noEmit": true, "skipLibCheck": true, "module": "nodenext", "types": ["node"]}}`)
 	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"))
 
-	p.write("all.mjs", doctest.Read(t, "sdk/typescript/test/sqlorms.mjs"))
-	p.nodeTest("all.mjs")
+	p.copyExamples("orms", "knex.mjs", "drizzle.mjs")
+	for _, name := range []string{"sqlorms.mjs", "sqlcommits.mjs", "sqlstraywrites.mjs"} {
+		p.write(name, doctest.Read(t, "sdk/typescript/test/"+name))
+		p.nodeTest(name)
+	}
 }

@@ -1,7 +1,6 @@
 export { Client } from "./client.js";
 export { ClusterConsumer, type ClusterConsumerOptions } from "./consumer/cluster.js";
 export type { Consumer, ConsumerOptions } from "./consumer/consumer.js";
-export type { Transact } from "./consumer/database.js";
 export type { Logger } from "./consumer/log.js";
 export type { RunOptions, Source } from "./consumer/loop.js";
 export { BrokerMessage, type BrokerMessageInit, type Decision } from "./consumer/message.js";
@@ -37,6 +36,7 @@ export type { Receipt, Serializer, Stored } from "./inbox/result.js";
 export { attemptOf, type OutboxAttempt } from "./outbox/attempt.js";
 export type { NewOutboxEvent, OutboxEvent, OutboxStatus, Publisher } from "./outbox/event.js";
 export { type RelayOptions, SqlOutbox, type SqlOutboxOptions } from "./outbox/outbox.js";
+export { inTransaction } from "./sql/in-transaction.js";
 export { SqlInbox, type SqlInboxOptions, type SqlOnceOptions } from "./sql/inbox.js";
 export type { ImportOptions, ImportReport } from "./sql/key-import.js";
 export type {
@@ -46,7 +46,10 @@ export type {
   SqlClient,
   SqlDatabase,
   SqlPool,
+  SqlRoot,
   SqlTransaction,
+  Transact,
+  TransactionOf,
 } from "./sql/types.js";
 export type { Entry, KeyInfo } from "./store/entry.js";
 export type { Lifetime } from "./store/lifetime.js";

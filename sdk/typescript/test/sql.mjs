@@ -334,6 +334,19 @@ test("the first sample", async (t) => {
   assert.deepEqual(await column("SELECT payment FROM debits ORDER BY id"), ["first-1", "first-2"]);
 });
 
+test("the samples report a commit that PostgreSQL turns into a rollback", async (t) => {
+  await createDebits(t, ["lost"]);
+  const { once } = SqlInbox.prototype;
+  t.mock.method(SqlInbox.prototype, "once", async function (client, ...rest) {
+    await once.call(this, client, ...rest);
+    client.query("SELECT 1 / 0").catch(String);
+  });
+  const event = { id: "lost", cents: 250 };
+  const recipe = await import("./conflicts.mjs");
+  await assert.rejects(firstSample.receive(event), /was rolled back/);
+  await assert.rejects(recipe.receive(JSON.stringify(event)), /was rolled back/);
+});
+
 test("the recipe", async (t) => {
   await createDebits(t, ["ts-1", "ts-3"]);
   const recipe = await import("./conflicts.mjs");

@@ -203,19 +203,26 @@ test("a commit that PostgreSQL turns into a rollback is a failure", async () => 
   assert.deepEqual([status, await count()], ["failed", 0]);
 });
 
-test("a late query of a failed handler is not committed, and a write through the pool causes a warning", async (t) => {
+test("a late query of a failed handler is not committed", async () => {
   const { consumer, count, insert } = await setUp();
-  const { mock } = t.mock.method(process, "emitWarning", () => undefined);
   let late;
   const worker = consumer(async (run) => {
     late = () => run(insert);
-    await pool.query(insert.replace("VALUES (1)", "SELECT 1 WHERE false"));
     throw new Error("failed");
   });
   assert.equal((await worker.attempt(message())).status, "failed");
   await assert.rejects(late());
   assert.equal(await count(), 0);
-  assert.ok(mock.calls.some((call) => /not the pool/.test(call.arguments[0])));
+});
+
+test("a write through the consumer's pool fails the attempt, whatever the handler does with the error", async () => {
+  const { consumer, count, insert } = await setUp();
+  const write = () => pool.query(insert.replace("(1)", "(2)"));
+  for (const then of [write, () => write().catch(String), () => write().catch(throwing(new GiveUp("bad message")))]) {
+    const { status, error } = await consumer(then).attempt(message());
+    assert.deepEqual([status, await count()], ["failed", 0]);
+    assert.match(error.message, /writes outside its transaction.*not the pool/);
+  }
 });
 
 test("a stale message is acknowledged", async () => {

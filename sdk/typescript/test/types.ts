@@ -1,6 +1,6 @@
 // Tests of the public types. `npm run lint` compiles this file; nothing runs it.
 
-import type { Client, SqlInbox, SqlOutbox } from "kvonce";
+import { type Client, inTransaction, type SqlInbox, type SqlOutbox } from "kvonce";
 import { idempotent } from "kvonce/express";
 import type { Express, Request } from "express";
 import type { NodePgDatabase } from "drizzle-orm/node-postgres";
@@ -57,6 +57,16 @@ export async function buildersPassTheirTransactions(inbox: SqlInbox, knex: Knex,
   await inbox.once(knex, "k", () => null);
   // @ts-expect-error A Drizzle database is not a transaction.
   await inbox.once(drizzle, "k", () => null);
+}
+
+export async function inTransactionInfersTheTransaction(pool: pg.Pool, knex: Knex, drizzle: NodePgDatabase) {
+  (await inTransaction(pool, (client) => client.escapeLiteral("a"))) satisfies string;
+  (await inTransaction(knex, (tx) => tx.isCompleted())) satisfies boolean;
+  await inTransaction(drizzle, (tx) => tx.rollback());
+  // @ts-expect-error A client is not a pool.
+  await inTransaction(await pool.connect(), () => null);
+  // @ts-expect-error A transaction is not a root object.
+  await drizzle.transaction((tx) => inTransaction(tx, () => null));
 }
 
 export async function theOutboxFitsNodePostgres(outbox: SqlOutbox, pool: pg.Pool, tx: Knex.Transaction) {

@@ -9,11 +9,13 @@ import { Cleanup } from "../sql/cleanup.js";
 import { queryRow, sqlState } from "../sql/client.js";
 import { matchesFingerprint, SqlInbox } from "../sql/inbox.js";
 import type { InboxTables } from "../sql/inbox-tables.js";
+import { StrayWriteError } from "../sql/stray-writes.js";
 import { misconfigured } from "../sql/tables.js";
-import type { SqlClient, SqlPool } from "../sql/types.js";
+import type { OpenTransaction } from "../sql/transactions.js";
+import type { SqlClient, SqlPool, Transact } from "../sql/types.js";
 import type { Integer } from "../store/txn.js";
 import { Consumer, type ConsumerOptions, type Key, toName, type Verdict } from "./consumer.js";
-import { Database, type Transact } from "./database.js";
+import { Database } from "./database.js";
 import type { Job } from "./job.js";
 import { type BrokerMessage, describe, headerValue } from "./message.js";
 
@@ -77,13 +79,12 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     this.#requireNoCommits(); // A framework may catch the error, and continue with other messages.
     let verdict: Verdict;
     try {
-      verdict = await this.#database.transact((client, transaction) => this.#once(job, client, transaction), signal);
-      if (verdict[0] === "applied" && !this.#database.confirmsCommits) await this.#confirmCommit(job);
+      verdict = await this.#database.transact((open) => this.#once(job, open), signal);
     } catch (error) {
       if (!job.started && (error instanceof InvalidArgumentError || error instanceof AuthError)) throw error;
       if (!job.started || isRetryLater(error) || isNodeDown(error) || signal?.aborted) return ["waiting", error];
       if (isTransient(error) && ++job.history.transientErrors <= MAX_TRANSIENT_ERRORS) return ["waiting", error];
-      const record = (client: SqlClient) => this.#recordFailure(job, client, error);
+      const record = ({ client }: OpenTransaction<C>) => this.#recordFailure(job, client, error);
       return this.#database.transact(record).catch((outage: unknown) => ["waiting", outage]);
     }
     this.#watchForCommits(job, verdict);
@@ -93,7 +94,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
   /** @internal */
   async readmitJob({ key, fingerprint }: Job): Promise<void> {
     const values = [this.#tables.rowId(key), Buffer.from(fingerprint)];
-    await this.#database.transact((client) => client.query(this.#tables.sql("readmit"), values));
+    await this.#database.transact(({ client }) => client.query(this.#tables.sql("readmit"), values));
   }
 
   /** @internal */
@@ -101,14 +102,14 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     const { retentionMs, rowId, sql } = this.#tables;
     if (ageMs < retentionMs) return true;
     const values = [rowId(key), Math.floor(retentionMs / 2)]; // The row must not expire before the attempt.
-    const [rows] = await this.#database.transact((client) => queryRow(client, sql("count_retained"), values));
+    const [rows] = await this.#database.transact(({ client }) => queryRow(client, sql("count_retained"), values));
     return Number(rows) > 0;
   }
 
   /** @internal */
   override async check(): Promise<void> {
     try {
-      await this.#database.transact((_, transaction) => this.#inbox.check(transaction as SqlClient));
+      await this.#database.transact(({ transaction }) => this.#inbox.check(transaction as SqlClient));
     } catch (error) {
       if (!LOGIN_REJECTED.test(sqlState(error))) throw error;
       throw misconfigured(`cannot use the database: ${describe(error)}`, error);
@@ -119,15 +120,17 @@ export class SqlConsumer<C = any> extends Consumer<C> {
   override async clean(): Promise<boolean> {
     const cleanup = this.#cleanup ?? new Cleanup(this.#tables);
     this.#cleanup = undefined; // After an error, the tables may have been distributed.
-    await this.#database.transact((client) => cleanup.deleteBatch(client));
+    await this.#database.transact(({ client }) => cleanup.deleteBatch(client));
     if (!cleanup.done) this.#cleanup = cleanup;
     return !cleanup.done;
   }
 
   /** The caller commits after every verdict, because that waits for any synchronous replica. */
-  async #once(job: SqlJob, client: SqlClient, transaction: C): Promise<Verdict> {
+  async #once(job: SqlJob, open: OpenTransaction<C>): Promise<Verdict> {
+    const { client, transaction } = open;
     const options = { fingerprint: job.fingerprint, ...job.order };
-    const run = (): Promise<void> => {
+    const run = async (): Promise<void> => {
+      await open.requireCommit(); // A duplicate has nothing to lose, so it needs no confirmation.
       job.history.appliedBefore = this.#applied;
       return this.runHandler(job, transaction);
     };
@@ -135,9 +138,11 @@ export class SqlConsumer<C = any> extends Consumer<C> {
       await this.#inbox.once(transaction as SqlClient, job.key, run, options);
     } catch (error) {
       if (messageOf(error).startsWith(ENDED)) {
+        open.waiveCommit();
         if (await this.#markUncertain(job, client)) return ["waiting", error];
         throw new Error(`${ENDED}; either the connection was lost, or the handler rolled back`, { cause: error });
       }
+      if (error instanceof StrayWriteError) job.gaveUp = false; // The handler is at fault, and not the message.
       if (job.started || !(error instanceof KvonceError)) throw error;
       if (error.code === "UNCERTAIN") await this.#pinEntity(job, client);
       if (error.needsDeadLetter) return ["dead_letter", error];
@@ -146,13 +151,6 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     }
     if (job.history.failures > 0) await client.query(this.#tables.sql("delete_failures"), [this.#tables.rowId(job.key)]);
     return [job.started ? "applied" : "duplicate"];
-  }
-
-  /** If a query that nobody awaits fails just before the commit, PostgreSQL rolls back without an error. */
-  async #confirmCommit({ key }: Job): Promise<void> {
-    const { rowId, sql } = this.#tables;
-    const [rows] = await this.#database.transact((client) => queryRow(client, sql("count_done"), [rowId(key)]));
-    if (Number(rows) === 0) throw new Error("the transaction was rolled back; await every query");
   }
 
   /**

@@ -5,9 +5,10 @@ import { Buffer } from "node:buffer";
 import type { Data } from "../core/bytes.js";
 import { invalid } from "../core/errors.js";
 import { checkDuration, checkFields, checkFunction, checkSignal, optional } from "../core/validate.js";
-import { explainNoTransaction, sqlState, toClient, toTransaction } from "../sql/client.js";
+import { connectionOf, explainNoTransaction, sqlState, toClient, toTransaction } from "../sql/client.js";
 import { unlessBusy } from "../sql/overlap.js";
 import { checkSchema } from "../sql/schemas.js";
+import { rejectStrayWriteIn } from "../sql/stray-writes.js";
 import { checkPrefix, createTables, warnIfSlow } from "../sql/tables.js";
 import type {
   SqlBuilder,
@@ -92,6 +93,7 @@ export class SqlOutbox {
   ): Promise<void> {
     const client = toTransaction(transaction);
     const values = [this.#rows.name, ...toColumns(event, this.#maxEventBytes)];
+    rejectStrayWriteIn(connectionOf(client), this.#rows.sql("add"));
     const insert = this.#rows.sql("add").replace(/\$(\d)/g, (_, n: string) => literal(values[Number(n) - 1]));
     // The savepoint fails outside a transaction. Everything is one query, which cannot have parameters,
     // so that no COMMIT or ROLLBACK can overtake the insert.

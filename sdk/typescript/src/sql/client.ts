@@ -60,7 +60,7 @@ export function toTransaction(db: unknown): SqlClient {
 }
 
 /** Names a library's object, unless it is a transaction. */
-function rootKind(db: unknown, client: SqlClient): string | undefined {
+export function rootKind(db: unknown, client: SqlClient): string | undefined {
   const adapter = adapterOf(client);
   if (adapter) return adapter.transaction ? undefined : "database object or global manager";
   if (client === db || property(db, "rollback")) return undefined;

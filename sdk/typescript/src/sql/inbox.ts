@@ -25,10 +25,11 @@ import { toClient, toTransaction } from "./client.js";
 import { Durability } from "./durability.js";
 import { type InboxTables, type Statement, TABLES } from "./inbox-tables.js";
 import { checkKeys, type ImportOptions, type ImportReport, KeyImport } from "./key-import.js";
-import { exclusively } from "./overlap.js";
+import { type Call, exclusively } from "./overlap.js";
 import { applyNames, checkSchema, inSchema, otherSchemas, qualify, queryNumberAndUnlock } from "./schemas.js";
 import { isDatabaseError, TRANSACTION_TIMEOUT } from "./sqlstate.js";
 import { STATEMENTS } from "./statements.js";
+import { failOnStrayWrite } from "./stray-writes.js";
 import { checkPrefix, checkTable, checkVersion, createTables, misconfigured, warnIfSlow } from "./tables.js";
 import { askCitus, warnIfLocalToWorker } from "./tables.js";
 import type { SqlBuilder, SqlBuilderTransaction, SqlClient, SqlDatabase, SqlTransaction } from "./types.js";
@@ -162,8 +163,8 @@ export class SqlInbox {
    * and its duplicates return the result as it was stored in JSON.
    *
    * The key and the function's changes share a savepoint, so an error rolls back both. The call never
-   * commits or retries. Acknowledge or dead-letter the message only after your commit succeeds, even
-   * if `fn` did not run: that commit waits for any synchronous replica.
+   * commits or retries. Acknowledge or dead-letter the message only after `inTransaction` has
+   * returned, even if `fn` did not run: its commit waits for any synchronous replica.
    */
   once<C extends SqlClient & { totalCount?: never }, T>(
     client: C,
@@ -227,8 +228,8 @@ export class SqlInbox {
       await this.#finish(client, message, result ? "done" : "stale", result);
       return { result, keep: true, value: result && readBack(result, serializer) };
     };
-    const attempt = () =>
-      inSavepoint(client, savepoint, work).catch((error: unknown) => {
+    const attempt = (call: Call) =>
+      inSavepoint(client, savepoint, () => failOnStrayWrite(call, work)).catch((error: unknown) => {
         forgetChanges?.();
         throw error;
       });

@@ -10,7 +10,7 @@ import type { SqlClient } from "./types.js";
 
 const OVERLAP_MS = 30_000;
 
-interface Call {
+export interface Call {
   client: SqlClient;
   result?: Promise<unknown>;
 }
@@ -40,19 +40,19 @@ export function runningCallsOf(transaction: object): { encloses: boolean }[] {
   return [...(runningCalls.get(transaction) ?? [])].map((call) => ({ encloses: enclosing.includes(call) }));
 }
 
-/** Returns the clients of the calls that the current code runs within and that have not ended, outermost first. */
-export function enclosingClients(): SqlClient[] {
+/** Returns the calls that the current code runs within and that have not ended, outermost first. */
+export function runningEnclosingCalls(): Call[] {
   const calls = enclosingCalls.getStore() ?? [];
-  return calls.filter((call) => runningCalls.get(connectionOf(call.client))?.has(call)).map(({ client }) => client);
+  return calls.filter((call) => runningCalls.get(connectionOf(call.client))?.has(call));
 }
 
 /** Like `unlessBusy`, and the client is in use until `work` ends. */
-export function exclusively<T>(client: SqlClient, work: () => Promise<T>): Promise<T> {
+export function exclusively<T>(client: SqlClient, work: (call: Call) => Promise<T>): Promise<T> {
   return unlessBusy(client, () => {
     const call: Call = { client };
     const running = runningCalls.get(connectionOf(client)) ?? new Set();
     runningCalls.set(connectionOf(client), running.add(call));
     const enclosing = [...(enclosingCalls.getStore() ?? []), call];
-    return (call.result = enclosingCalls.run(enclosing, work).finally(() => running.delete(call)));
+    return (call.result = enclosingCalls.run(enclosing, work, call).finally(() => running.delete(call)));
   });
 }

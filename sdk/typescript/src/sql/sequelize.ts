@@ -1,9 +1,9 @@
 // Adapts a Sequelize 6 instance or transaction.
 
 import { adapterOf, property, unsupported } from "./adapter.js";
-import { enclosingClients } from "./overlap.js";
+import { runningEnclosingCalls } from "./overlap.js";
 import { warnOfMissingMember } from "./private-members.js";
-import { warnOfStrayWrite } from "./stray-writes.js";
+import { type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
 import type { SqlAdapter, SqlClient } from "./types.js";
 
 interface Sequelize {
@@ -13,7 +13,11 @@ interface Sequelize {
     releaseConnection(connection: SqlClient): unknown;
   };
   getDialect(): string;
-  query: (sql: string | { query: string }, options?: { transaction?: Transaction | null | undefined }) => unknown;
+  query: (sql: string | { query: string }, options?: QueryOptions) => Promise<unknown>;
+}
+
+interface QueryOptions {
+  transaction?: Transaction | null | undefined;
 }
 
 interface Transaction {
@@ -24,6 +28,10 @@ interface Transaction {
   _afterCommitHooks: unknown[];
   afterCommit(hook: () => void): void;
 }
+
+const STRAY_WRITE_REMEDY =
+  "pass the function's transaction to findOrCreate and sequelize.transaction, " +
+  "or pass transaction: null for a write that must be separate";
 
 export function fromSequelize(db: unknown): SqlAdapter | undefined {
   if (property(db, "_afterCommitHooks")) return new SequelizeAdapter((db as Transaction).sequelize, db as Transaction);
@@ -39,7 +47,9 @@ class SequelizeAdapter implements SqlAdapter {
   ) {
     if (sequelize.getDialect() !== "postgres") throw unsupported(`Sequelize's ${sequelize.getDialect()} dialect`);
     this.transaction = withParents(innermost).at(-1);
-    if (this.transaction) checkMembers(this.transaction);
+    if (!this.transaction) return;
+    checkMembers(this.transaction);
+    setOrigin(this.transaction, originOf(sequelize));
   }
 
   hasEnded(): boolean {
@@ -63,6 +73,10 @@ class SequelizeAdapter implements SqlAdapter {
       for (const { hooks, count } of kept) hooks.splice(count);
     };
   }
+}
+
+function originOf(sequelize: Sequelize): Origin {
+  return { database: sequelize, remedy: STRAY_WRITE_REMEDY };
 }
 
 function withParents(transaction: Transaction | null | undefined): Transaction[] {
@@ -91,21 +105,19 @@ function joinHandlersQueries(sequelize: Sequelize): void {
   if (wrapped.has(sequelize)) return;
   wrapped.add(sequelize);
   const original = sequelize.query;
-  sequelize.query = (sql, options) => {
+  sequelize.query = async (sql, options) => {
     const handler = enclosingHandler(sequelize);
     if (!handler || options?.transaction === null) return original.call(sequelize, sql, options);
     const transaction = options?.transaction ?? sequelize.constructor._cls?.get("transaction") ?? handler.innermost;
-    if (withParents(transaction).at(-1) !== handler.transaction) {
-      const remedy = "pass the function's transaction to findOrCreate and sequelize.transaction";
-      warnOfStrayWrite(sequelize, typeof sql === "string" ? sql : sql.query, remedy);
-    }
+    const text = typeof sql === "string" ? sql : sql.query;
+    rejectStrayWrite(originOf(sequelize), withParents(transaction).at(-1), text);
     return original.call(sequelize, sql, { ...options, transaction });
   };
 }
 
 function enclosingHandler(sequelize: Sequelize): SequelizeAdapter | undefined {
-  return enclosingClients()
-    .map(adapterOf)
+  return runningEnclosingCalls()
+    .map(({ client }) => adapterOf(client))
     .filter((adapter) => adapter instanceof SequelizeAdapter)
     .findLast((adapter) => adapter.sequelize === sequelize);
 }

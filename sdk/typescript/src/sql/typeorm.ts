@@ -1,8 +1,7 @@
 // Adapts TypeORM's EntityManager, and the DataSource, QueryRunner or Repository that has one.
 
-import { adapterOf, property, transactionEnded, unsupported } from "./adapter.js";
-import { enclosingClients } from "./overlap.js";
-import { warnOfStrayWrite } from "./stray-writes.js";
+import { property, transactionEnded, unsupported } from "./adapter.js";
+import { type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
 import type { SqlAdapter, SqlClient } from "./types.js";
 
 interface QueryRunner {
@@ -14,7 +13,7 @@ interface QueryRunner {
 }
 
 interface DataSource {
-  options: { type: string };
+  options: { type: string; cache?: boolean | { tableName?: string } };
   subscribers: object[];
   createQueryRunner(mode: "master"): QueryRunner;
 }
@@ -46,6 +45,7 @@ class TypeormAdapter implements SqlAdapter {
     readonly transaction: QueryRunner | undefined,
   ) {
     if (dataSource.options.type !== "postgres") throw unsupported(`TypeORM's ${dataSource.options.type} driver`);
+    if (transaction) setOrigin(transaction, originOf(dataSource));
   }
 
   hasEnded(): boolean {
@@ -71,17 +71,25 @@ class TypeormAdapter implements SqlAdapter {
 
 const STRAY_WRITE_REMEDY =
   "use the function's manager, or manager.withRepository(repository), or let injected repositories " +
-  "join the transaction with typeorm-transactional (docs/sql/typescript.md#nestjs-with-typeorm)";
+  "join the transaction with typeorm-transactional (docs/sql/typescript.md#nestjs-with-typeorm); " +
+  "use a second DataSource for a write that must be separate";
 
-/** A TypeORM subscriber that warns of what the inbox cannot undo. */
+function originOf(dataSource: DataSource): Origin {
+  return { database: dataSource, remedy: STRAY_WRITE_REMEDY };
+}
+
+/** A read with the option `cache` stores its result in a table. */
+function isForCache({ options: { cache } }: DataSource, query: string): boolean {
+  if (!cache) return false;
+  const table = (cache === true ? undefined : cache.tableName) ?? "query-result-cache";
+  return query.includes(`"${table}"`);
+}
+
+/** A TypeORM subscriber that rejects stray writes, and warns of what the inbox cannot undo. */
 const observer = {
   beforeQuery({ queryRunner, query }: { queryRunner: QueryRunner; query: string }): void {
     const dataSource = dataSourceOf(queryRunner.manager);
-    const handler = enclosingClients()
-      .map(adapterOf)
-      .findLast((adapter) => adapter instanceof TypeormAdapter && adapter.dataSource === dataSource);
-    if (!handler || handler.transaction === queryRunner) return;
-    warnOfStrayWrite(dataSource, query, STRAY_WRITE_REMEDY);
+    if (!isForCache(dataSource, query)) rejectStrayWrite(originOf(dataSource), queryRunner, query);
   },
 
   afterTransactionRollback({ queryRunner }: { queryRunner: QueryRunner }): void {

@@ -64,3 +64,34 @@ export type SqlDatabase =
   | { getQueryInterface: unknown }
   | { selectFrom: unknown }
   | { $queryRawUnsafe: unknown };
+
+/** Runs `work` in a new transaction, and resolves after its commit: `(work) => db.transaction(work)`. */
+export type Transact<C> = (work: (transaction: C) => Promise<void>) => PromiseLike<unknown>;
+
+/** A node-postgres pool, or the root object of a supported library. */
+export type SqlRoot =
+  | (SqlPool & { totalCount: number })
+  | { transaction: unknown; rollback?: never }
+  | { $transaction: unknown; $connect: unknown };
+
+/**
+ * What a root object provides for a transaction. The cases are node-postgres, Prisma, TypeORM, Kysely,
+ * Sequelize, and Knex or Drizzle. TypeScript infers from the last overload of each method.
+ */
+export type TransactionOf<D> = D extends { totalCount: number; connect(callback: infer Callback): void }
+  ? Callback extends (error: never, client: infer C, ...rest: never[]) => unknown
+    ? NonNullable<C>
+    : SqlClient
+  : D extends { $transaction(work: (transaction: infer C) => never): unknown }
+    ? C
+    : D extends { createQueryRunner: unknown; manager: infer C }
+      ? C
+      : D extends { getRepository: unknown }
+        ? D
+        : D extends { selectFrom: unknown; transaction(): { execute(work: (transaction: infer C) => never): unknown } }
+          ? C
+          : D extends { getQueryInterface: unknown; transaction(): Promise<infer C> }
+            ? C
+            : D extends { transaction(work: (transaction: infer C) => never): unknown }
+              ? C
+              : never;

@@ -8,9 +8,9 @@ const { setTimeout: sleep } = require("node:timers/promises");
 
 const { NestFactory } = require("@nestjs/core");
 const { TypeOrmModule } = require("@nestjs/typeorm");
-const { SqlConsumer, SqlInbox } = require("kvonce");
+const { inTransaction, SqlConsumer, SqlInbox } = require("kvonce");
 const { DataSource, EntityManager } = require("typeorm");
-const { Propagation, runInTransaction } = require("typeorm-transactional");
+const { Propagation, runInTransaction, runOnTransactionCommit } = require("typeorm-transactional");
 
 const { OrdersInbox, inboxProvider } = require("./orders.inbox.js");
 const { Order, OrdersService } = require("./orders.service.js");
@@ -37,7 +37,6 @@ async function startApplication(t, otherProviders = []) {
 
   const service = application.get(OrdersService);
   await service.repository.clear();
-  const { mock } = t.mock.method(process, "emitWarning", () => {});
   return {
     application,
     service,
@@ -45,21 +44,19 @@ async function startApplication(t, otherProviders = []) {
     inbox: application.get(OrdersInbox),
     dataSource: application.get(DataSource),
     injectedManager: application.get(EntityManager),
-    strayWrites: () => mock.calls.map((call) => call.arguments[0]).filter((text) => text.includes("writes outside")),
   };
 }
 
 test("nestjs: more concurrent messages than connections are each applied once", async (t) => {
-  const { inbox, repository, strayWrites } = await startApplication(t);
+  const { inbox, repository } = await startApplication(t);
   const ids = Array.from({ length: 3 * POOL_SIZE }, () => randomUUID());
   await Promise.all([...ids, ...ids].map((id) => inbox.receive({ id })));
   const orders = await repository.find();
   assert.deepEqual(orders.map((order) => order.event).sort(), ids.sort());
-  assert.deepEqual(strayWrites(), []);
 });
 
 test("nestjs: a message that outlasts the provider's shutdown hook still joins its transaction", async (t) => {
-  const { inbox, repository, service, strayWrites } = await startApplication(t);
+  const { inbox, repository, service } = await startApplication(t);
   t.mock.method(service, "create", async () => {
     inbox.onApplicationShutdown?.(); // NestJS can call such a hook before it closes a queue's workers.
     await repository.save({ event: "written" });
@@ -67,7 +64,6 @@ test("nestjs: a message that outlasts the provider's shutdown hook still joins i
   });
   await assert.rejects(inbox.receive({ id: randomUUID() }), /out of stock/);
   assert.equal(await repository.count(), 0);
-  assert.deepEqual(strayWrites(), []);
 });
 
 test("nestjs: a worker can receive a message before any provider is initialized", async (t) => {
@@ -148,11 +144,19 @@ test("nestjs: a consumer undoes a failed attempt's write to an injected reposito
   assert.equal(await repository.count(), 1);
 });
 
-test("nestjs: the warning for an injected repository names the recipe", async (t) => {
-  const { dataSource, service, strayWrites } = await startApplication(t);
+test("nestjs: without the recipe, an injected repository's write fails with an error that names it", async (t) => {
+  const { dataSource, repository, service } = await startApplication(t);
   const inbox = new SqlInbox("postgres", "orders");
-  await dataSource.transaction((manager) => inbox.once(manager, "stray", () => service.create({ id: "stray" })));
-  assert.match(strayWrites()[0], /typeorm-transactional.*docs\/sql\/typescript\.md#nestjs-with-typeorm/);
+  const create = () => service.create({ id: "stray" });
+  const delivery = inTransaction(dataSource, (manager) => inbox.once(manager, "stray", create));
+  await assert.rejects(delivery, /typeorm-transactional.*docs\/sql\/typescript\.md#nestjs-with-typeorm/);
+  assert.equal(await repository.count(), 0);
+});
+
+test("nestjs: receive does not report a commit inside another transaction", async (t) => {
+  const { inbox, repository } = await startApplication(t);
+  await assert.rejects(runInTransaction(() => inbox.receive({ id: randomUUID() })), /still open/);
+  assert.equal(await repository.count(), 0);
 });
 
 const INSERT = "INSERT INTO orders (event) VALUES ('written')";
@@ -183,25 +187,38 @@ const separateWrites = {
   "the propagation NESTED": saveWith(Propagation.NESTED),
 };
 
-/** Fails a message after a write, and counts the rows that remain and the warnings. */
-async function failAfter(t, write) {
-  const app = await startApplication(t);
-  t.mock.method(app.service, "create", async () => {
-    await write(app);
-    throw new Error("out of stock");
-  });
-  await assert.rejects(app.inbox.receive({ id: randomUUID() }), /out of stock/);
-  return { rows: await app.repository.count(), warnings: app.strayWrites().length };
-}
-
 for (const [name, write] of Object.entries(joiningWrites)) {
   test(`nestjs: a write through ${name} joins the transaction`, async (t) => {
-    assert.deepEqual(await failAfter(t, write), { rows: 0, warnings: 0 });
+    const app = await startApplication(t);
+    t.mock.method(app.service, "create", async () => {
+      await write(app);
+      throw new Error("out of stock");
+    });
+    await assert.rejects(app.inbox.receive({ id: randomUUID() }), /out of stock/);
+    assert.equal(await app.repository.count(), 0);
   });
 }
 
 for (const [name, write] of Object.entries(separateWrites)) {
-  test(`nestjs: a write through ${name} commits separately, and causes a warning`, async (t) => {
-    assert.deepEqual(await failAfter(t, write), { rows: 1, warnings: 1 });
+  test(`nestjs: a write through ${name} fails the attempt, even if it is caught`, async (t) => {
+    const app = await startApplication(t);
+    t.mock.method(app.service, "create", async () => {
+      await app.repository.save({ event: "joined" });
+      await write(app).catch(String);
+    });
+    await assert.rejects(app.inbox.receive({ id: randomUUID() }), /writes outside its transaction/);
+    assert.equal(await app.repository.count(), 0);
   });
 }
+
+test("nestjs: a handler can read on another connection, and write in a hook after the commit", async (t) => {
+  const { inbox, injectedManager, repository, service } = await startApplication(t);
+  const written = new Promise((resolve) => {
+    t.mock.method(service, "create", async () => {
+      await injectedManager.count(Order);
+      runOnTransactionCommit(() => resolve(save(injectedManager)));
+    });
+  });
+  await Promise.all([inbox.receive({ id: randomUUID() }), written]);
+  assert.equal(await repository.count(), 1);
+});

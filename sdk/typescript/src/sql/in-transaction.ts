@@ -1,0 +1,61 @@
+// Opens a transaction with any supported library, and returns once its commit is confirmed.
+
+import { invalid } from "../core/errors.js";
+import { checkFunction } from "../core/validate.js";
+import { rootKind, toClient } from "./client.js";
+import { isTransact, LibraryTransactions } from "./library-transactions.js";
+import { isPool, PoolTransactions } from "./pool-transactions.js";
+import type { Transactions } from "./transactions.js";
+import type { SqlRoot, Transact, TransactionOf } from "./types.js";
+
+/** The methods with which the libraries run a transaction. */
+interface Root {
+  $transaction?: Transact<unknown>;
+  transaction?: Transact<unknown>;
+}
+
+interface KyselyRoot {
+  transaction(): { execute: Transact<unknown> };
+}
+
+/**
+ * Runs `fn` in a new transaction, and returns its result once PostgreSQL has confirmed the commit. An
+ * error of `fn` rolls back. It never retries.
+ *
+ * `db` is a node-postgres pool, or the root object of Knex, Drizzle, Kysely, Prisma, Sequelize or TypeORM.
+ */
+export function inTransaction<D extends SqlRoot, T>(
+  db: D,
+  fn: (transaction: TransactionOf<D>) => T | PromiseLike<T>,
+): Promise<T>;
+/**
+ * The same, with a function that begins the transaction, for example to choose its isolation level. The
+ * function is called a second time, to confirm the commit.
+ */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- C cannot be inferred from a function's body
+export function inTransaction<T, C = any>(transact: Transact<C>, fn: (transaction: C) => T | PromiseLike<T>): Promise<T>;
+export async function inTransaction(db: unknown, fn: (transaction: unknown) => unknown): Promise<unknown> {
+  checkFunction("fn", fn);
+  return transactionsOf(db).run(async ({ transaction, requireCommit }) => {
+    await requireCommit();
+    return fn(transaction);
+  });
+}
+
+function transactionsOf(db: unknown): Transactions<unknown> {
+  if (isPool(db)) return new PoolTransactions(db);
+  if (isTransact(db)) return new LibraryTransactions(db);
+  const client = toClient(db);
+  const transact = rootKind(db, client) ? transactOf(db as Root) : undefined;
+  if (transact) return new LibraryTransactions(transact, client);
+  throw invalid(
+    "inTransaction begins a transaction of its own; pass a node-postgres Pool, a library's root object " +
+      "outside any transaction, or a function such as (work) => db.transaction(work)",
+  );
+}
+
+function transactOf(db: Root): Transact<unknown> | undefined {
+  if ("$queryRaw" in db) return db.$transaction?.bind(db);
+  if ("selectFrom" in db) return (work) => (db as unknown as KyselyRoot).transaction().execute(work);
+  return db.transaction?.bind(db);
+}

@@ -88,8 +88,7 @@ func (m *member) run(p *process) {
 	defer close(p.ended)
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(p.node.Service().Times())
-	warnings := httpapi.WithLogger(slog.New(slog.NewTextHandler(m.cluster.output, nil))) // of the test's mistakes
-	server, listener := httpapi.NewServer(p.node.Service(), metrics, warnings), m.http.listener()
+	server, listener := httpapi.NewServer(p.node.Service(), metrics), m.http.listener()
 	defer server.Close()
 	// This listener's only error is that it was closed.
 	m.cluster.goroutines.Go(func() { _ = p.node.ServeHTTP(server, listener) })

@@ -79,7 +79,7 @@ func (m *Main) runNode(ctx context.Context, args []string) error {
 	log.Info("starting", "node", o.config.ID, "version", o.config.Version, "data", o.config.DataDir)
 	o.logWarnings(o.droppedSafeguards(fs))
 	defer o.startRecordingSettings(ctx, n.Service())()
-	if err := serve(ctx, n, o.config.ListenHTTP, log.With("node", o.config.ID)); err != nil {
+	if err := serve(ctx, n, o.config.ListenHTTP); err != nil {
 		log.Error("exiting", "error", err, "exit_code", exitCode(err))
 		return &reportedError{err}
 	}
@@ -135,7 +135,7 @@ func (o *nodeOptions) build(fs *pflag.FlagSet, logs io.Writer) (*node.Node, *slo
 }
 
 // serve runs the node and its HTTP server until ctx is cancelled or the node stops.
-func serve(ctx context.Context, n *node.Node, address string, log *slog.Logger) error {
+func serve(ctx context.Context, n *node.Node, address string) error {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return fmt.Errorf("--listen-http: %w", err)
@@ -145,8 +145,7 @@ func serve(ctx context.Context, n *node.Node, address string, log *slog.Logger) 
 		return errors.Join(err, listener.Close())
 	}
 	registry.MustRegister(n.Service().Times())
-	server := httpapi.NewServer(n.Service(), registry,
-		httpapi.WithConnectionLimit(node.MaxConnections()), httpapi.WithLogger(log))
+	server := httpapi.NewServer(n.Service(), registry, httpapi.WithConnectionLimit(node.MaxConnections()))
 	ended, failed := make(chan error, 1), make(chan error, 1)
 	inner, cancel := context.WithCancel(ctx)
 	defer cancel()

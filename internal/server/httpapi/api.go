@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"slices"
@@ -15,7 +14,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/kvonce/kvonce/internal/state/access"
-	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/internal/wire/accept"
 	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
@@ -29,7 +27,6 @@ type api struct {
 	node   Node
 	pools  *budget.Node
 	errors *prometheus.CounterVec // by code
-	log    logthrottle.Logger
 	// running is a context that is cancelled when the server shuts down.
 	running context.Context
 	stop    context.CancelFunc
@@ -37,7 +34,6 @@ type api struct {
 
 func newAPI(n Node) *api {
 	a := &api{node: n, pools: budget.Of(n), errors: newErrorCounter()}
-	a.log.Unthrottled = slog.New(slog.DiscardHandler)
 	a.running, a.stop = context.WithCancel(context.Background())
 	return a
 }

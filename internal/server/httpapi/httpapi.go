@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"strings"
 	"time"
@@ -80,11 +79,6 @@ type Option func(*api)
 // use half of them, so that requests and health checks still get through.
 func WithConnectionLimit(connections int) Option {
 	return func(a *api) { a.pools.HTTPWatches.SetLimit(int64(connections / 2)) }
-}
-
-// WithLogger sets the destination of warnings about requests. By default, they are discarded.
-func WithLogger(log *slog.Logger) Option {
-	return func(a *api) { a.log.Unthrottled = log }
 }
 
 // These limits protect against slow clients and oversized requests. Once a request has been read,

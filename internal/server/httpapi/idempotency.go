@@ -40,15 +40,6 @@ func (r *request) identity() []byte {
 	return idempotencykey.Identity(r.Request, path, content)
 }
 
-// warnOfIgnoredKey logs a write that was not deduplicated, if its caller evidently expects it to be.
-// The header cannot be honored or rejected, because either would change what existing programs do.
-func (a *api) warnOfIgnoredKey(r *request) {
-	if r.Header.Get("X-Idempotency-Key") != "" {
-		a.log.Warn("a write with X-Idempotency-Key is not deduplicated; rename the header to Idempotency-Key",
-			"method", r.Method, "address", r.RemoteAddr)
-	}
-}
-
 // keyedWriteProblem converts the inbox status of a write with an Idempotency-Key to an error. It
 // returns nil if the write has a response, whether new or replayed.
 func keyedWriteProblem(out *kvoncev1.Response) *problem.Details {

@@ -4,12 +4,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -128,42 +126,27 @@ func TestUnrecordedErrorHasOutcomeRefused(t *testing.T) {
 	}
 }
 
-func TestWriteWithOnlyXIdempotencyKeyLogsOneWarning(t *testing.T) {
+// A caller that sends only X-Idempotency-Key retries a write that is not deduplicated.
+func TestWriteWithOnlyXIdempotencyKeyIsRejected(t *testing.T) {
 	applied := &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, Result: &kvoncev1.Response_Command{
 		Command: &kvoncev1.CommandResult{Ops: []*kvoncev1.OpResult{{}, {Kvs: []*kvoncev1.KeyValue{newKey}}}}}}
-	lost := errorResponse(kvoncev1.Code_LEADERSHIP_LOST, kvoncev1.Outcome_UNKNOWN)
-	denied := errorResponse(kvoncev1.Code_UNAUTHENTICATED, kvoncev1.Outcome_REFUSED)
-	const x = "X-Idempotency-Key"
-	for _, c := range []struct {
-		method, target, headers string
-		response                *kvoncev1.Response
-		status, warnings        int
-	}{
-		{"PUT", "/v1/kv/private", x, applied, 201, 1},
-		{"DELETE", "/v1/kv/private", x, applied, 204, 1},
-		{"PUT", "/v1/kv/private", x, lost, 504, 1},
-		{"PUT", "/v1/kv/private", x, denied, 401, 0},
-		{"PUT", "/v1/kv/private", "", applied, 201, 0},
-		{"PUT", "/v1/kv/private", x + " Idempotency-Key", applied, 201, 0},
-		{"POST", "/v1/incr/private", x, applied, 400, 0},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			var log strings.Builder
-			a := newAPI(stubNode{})
-			WithLogger(slog.New(slog.NewTextHandler(&log, nil)))(a)
-			for range 3 {
-				a.node = stubNode{response: proto.CloneOf(c.response)}
-				w, r := httptest.NewRecorder(), httptest.NewRequest(c.method, c.target, nil)
-				for name := range strings.FieldsSeq(c.headers) {
-					r.Header.Set(name, "private")
-				}
-				a.ServeHTTP(w, r)
-				require.Equal(t, c.status, w.Code, c)
-			}
-			require.Equal(t, c.warnings, strings.Count(log.String(), "is not deduplicated"), c)
-			require.NotContains(t, log.String(), "private")
-		})
+	send := func(method, target string, headers ...string) *httptest.ResponseRecorder {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(method, target, nil)
+		for _, name := range headers {
+			r.Header.Set(name, "order-1")
+		}
+		newAPI(stubNode{response: proto.CloneOf(applied)}).ServeHTTP(w, r)
+		return w
 	}
+	const misnamed = "X-Idempotency-Key"
+	for method, target := range map[string]string{"PUT": "/v1/kv/a", "DELETE": "/v1/kv/a", "POST": "/v1/incr/a"} {
+		w := send(method, target, misnamed)
+		require.Equal(t, http.StatusBadRequest, w.Code, method)
+		require.Contains(t, w.Body.String(), `"code":"IDEMPOTENCY_KEY_REQUIRED","outcome":"not_applied"`)
+		require.Contains(t, w.Body.String(), "rename the header to Idempotency-Key")
+	}
+	require.Equal(t, http.StatusCreated, send("PUT", "/v1/kv/a").Code)
+	require.Equal(t, http.StatusCreated, send("PUT", "/v1/kv/a", misnamed, "Idempotency-Key").Code)
 }
 
 // recordingNode stores the most recent write that has an Idempotency-Key, and rejects that write.

@@ -169,14 +169,14 @@ func (a *api) send(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvoncev
 		return nil, badRequest("%v", err)
 	case key != "":
 		return r.reserveForWrite(a.node.Process(r.Context(), r.keyedRequest(key, t))), nil
+	case r.Header.Get("X-Idempotency-Key") != "": // The caller expects retries to be safe.
+		return nil, reject(keyRequired, "X-Idempotency-Key does not deduplicate a write; rename the header to Idempotency-Key")
 	case r.Method == http.MethodPost:
 		return nil, reject(keyRequired, "%s requires an Idempotency-Key header so that retries are safe", r.operation.path)
 	}
 	out := r.reserveForWrite(a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}}))
 	if out.GetOutcome() == kvoncev1.Outcome_REFUSED {
 		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // without an Idempotency-Key, this attempt is the only one
-	} else {
-		a.warnOfIgnoredKey(r)
 	}
 	return out, nil
 }

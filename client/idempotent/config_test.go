@@ -18,7 +18,7 @@ func TestConfigurationErrorReturns503(t *testing.T) {
 	c, err := client.Open(t.Context(), cluster)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close(t.Context())) }()
-	m := idempotent.Middleware{Client: c, Service: t.Name(), Principal: func(*http.Request) string { return "" }}
+	m := idempotent.Middleware{Client: c, Service: t.Name(), Principal: func(*http.Request) string { return "alice" }}
 	for _, m.Lease = range []time.Duration{24 * time.Hour, -time.Second} {
 		request, response := httptest.NewRequest(http.MethodPost, "/charges", nil), httptest.NewRecorder()
 		request.Header.Set("Idempotency-Key", "k")

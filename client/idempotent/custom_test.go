@@ -122,7 +122,7 @@ func TestCustomKeysNeverCollide(t *testing.T) {
 	m.FingerprintFunc = eventType
 	h, long := m.Wrap(handled), strings.Repeat("k", 5000)
 	byHeader := m
-	byHeader.KeyFunc = nil
+	byHeader.KeyFunc, byHeader.Principal = nil, anonymousCaller
 	expect(t, byHeader.Wrap(handled), "/hook", `{}`, 200, "")
 	requests := []struct{ tenant, key string }{
 		{"", "k"}, {"a", "k"}, {"b", "k"}, {"", "key 1:a,1:k,"}, {"", "ключ/1 2"},
@@ -178,7 +178,7 @@ func TestFingerprintFuncIgnoresIrrelevantDifferences(t *testing.T) {
 func TestFingerprintFuncWithTheIdempotencyKeyHeader(t *testing.T) {
 	t.Parallel()
 	handled, m := &counter{}, webhooks(open(t))
-	m.KeyFunc, m.FingerprintFunc = nil, eventType
+	m.KeyFunc, m.FingerprintFunc, m.Principal = nil, eventType, anonymousCaller
 	h := m.Wrap(handled)
 	expect(t, h, "/orders", `{"type":"a","sent":1}`, 200, "")
 	expect(t, h, "/orders?attempt=2", `{"type":"a","sent":2}`, 200, "true")

@@ -30,7 +30,7 @@ func TestErrorWriterFormatsEveryErrorOfTheMiddleware(t *testing.T) {
 		return w
 	}
 	var concurrent *httptest.ResponseRecorder
-	wrapped = idempotent.Middleware{Client: c, Service: rand.Text(), Principal: func(*http.Request) string { return "" },
+	wrapped = idempotent.Middleware{Client: c, Service: rand.Text(), Principal: func(*http.Request) string { return "alice" },
 		Wait: -1, MaxRequest: 10, MaxResponse: 5, ErrorWriter: stripeError,
 	}.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		concurrent = post("a", "USD 1")

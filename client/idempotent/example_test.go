@@ -25,16 +25,13 @@ func Example() {
 		fmt.Println("calling the bank with an idempotency key:", idempotent.Key(r.Context()) != "")
 		fmt.Fprint(w, "charged")
 	}
-	userOf := func(r *http.Request) string {
-		user, _, _ := r.BasicAuth()
-		return user
-	}
 	keys := idempotent.New(c, "orders", userOf)
 	mux := http.NewServeMux()
-	mux.Handle("POST /charges", keys.Wrap(http.HandlerFunc(charge)))
+	mux.Handle("POST /charges", authenticate(keys.Wrap(http.HandlerFunc(charge))))
 
 	for range 2 {
 		r := httptest.NewRequest("POST", "/charges", strings.NewReader("USD 100"))
+		r.SetBasicAuth("ada", "secret")
 		r.Header.Set("Idempotency-Key", "order-9527")
 		w := httptest.NewRecorder()
 		mux.ServeHTTP(w, r)
@@ -44,6 +41,26 @@ func Example() {
 	// calling the bank with an idempotency key: true
 	// 200 charged, replayed: false
 	// 200 charged, replayed: true
+}
+
+type userKey struct{}
+
+// authenticate stands for your own authentication, which must run outside Wrap.
+func authenticate(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		user, password, _ := r.BasicAuth()
+		if user != "ada" || password != "secret" {
+			http.Error(w, "unauthorized", http.StatusUnauthorized)
+			return
+		}
+		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), userKey{}, user)))
+	})
+}
+
+// userOf returns the user that authenticate has verified.
+func userOf(r *http.Request) string {
+	user, _ := r.Context().Value(userKey{}).(string)
+	return user
 }
 
 // stripeError writes an error in the format of Stripe's API.
@@ -61,7 +78,7 @@ func ExampleMiddleware_errorWriter() {
 	}
 	defer c.Close(context.Background())
 
-	keys := idempotent.New(c, "orders", func(*http.Request) string { return "" })
+	keys := idempotent.New(c, "orders", userOf)
 	keys.ErrorWriter = stripeError
 	w := httptest.NewRecorder()
 	keys.Wrap(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequest("POST", "/charges", nil))

@@ -24,7 +24,7 @@ import (
 //
 //   - A retry gets the stored response, with an Idempotent-Replayed header and without cookies.
 //   - A retry waits briefly for a running attempt, and then gets 409 with Retry-After; see Wait.
-//   - A different request with the same key gets 422.
+//   - A different request with the same key gets 422, as does a permanently rejected request.
 //   - Responses with a status below 500 are stored, except 408, 425 and 429.
 //   - After a status in Refusals, or a call to [NothingDone], a retry runs the handler again.
 //   - If the handler returns any other status, panics or crashes, the request becomes uncertain,
@@ -45,9 +45,11 @@ type Middleware struct {
 	// Service is the inbox consumer name that all instances of the service share. It is required.
 	Service string
 	// Principal returns the authenticated caller, such as a tenant or user. It is required. Each
-	// principal has its own keys and responses, so return "" only if all callers may see each
-	// other's responses. A principal that consists only of placeholders, such as "<nil>" or
-	// "null:null", results in 500. One such as "null:42" causes a single warning.
+	// principal has its own keys and responses. For a public endpoint, return [Anonymous].
+	//
+	// An empty principal results in 500, unless KeyFunc is set. A principal that consists only of
+	// placeholders, such as "<nil>" or "null:null", always does. One such as "null:42" causes a
+	// single warning.
 	Principal func(*http.Request) string
 	// KeyFunc, if set, returns the key to use instead of the Idempotency-Key header, such as a
 	// webhook's delivery ID. It must not modify body. If it returns an error, the caller gets 400
@@ -104,6 +106,10 @@ type Middleware struct {
 	ErrorWriter func(w http.ResponseWriter, r *http.Request, e Problem)
 }
 
+// Anonymous is the principal of a public endpoint. All callers with this principal share their keys,
+// so one who repeats another's key and request gets that caller's response.
+const Anonymous = httponce.Anonymous
+
 // New returns a middleware with the required fields. Set any others before calling Wrap.
 func New(c *client.Client, service string, principal func(*http.Request) string) Middleware {
 	return Middleware{Client: c, Service: service, Principal: principal}
@@ -157,7 +163,7 @@ func (m Middleware) Wrap(next http.Handler) http.Handler {
 	h := &handler{Middleware: m, next: next, consumer: m.Client.Consumer(m.Service, options...)}
 	h.options = httponce.Options{Store: weak.Make(m.Client), Service: m.Service, Principal: m.Principal,
 		KeyFunc: m.KeyFunc, FingerprintFunc: m.FingerprintFunc, Required: m.Required, Deciding: m.Deciding,
-		MaxRequest: m.MaxRequest, ErrorWriter: httponce.ErrorWriterOf(m.ErrorWriter)}
+		MaxRequest: m.MaxRequest, ErrorWriter: httponce.ErrorWriterOf(m.ErrorWriter), Package: "idempotent"}
 	return http.HandlerFunc(h.serve)
 }
 

@@ -237,7 +237,7 @@ func TestPlaceholderPrincipalIsRejected(t *testing.T) {
 	s := newSupervised(t)
 	for principal, status := range map[string]int{
 		"<nil>": 500, "undefined:undefined": 500, "null/null": 500, "None-None": 500,
-		"": 200, "null@example.com": 200, "nil-smith": 200, "annulled:1": 200, "nilé": 200, "null:42": 200,
+		"null@example.com": 200, "nil-smith": 200, "annulled:1": 200, "nilé": 200, "null:42": 200,
 	} {
 		s.Principal = func(*http.Request) string { return principal }
 		assert.Equal(t, status, s.retry().Code, principal)

@@ -223,7 +223,7 @@ func TestReplayedResponseMatchesOriginal(t *testing.T) {
 	t.Parallel()
 	c := open(t)
 	for _, name := range []string{"nothing", "form", "body", "header", "stream", "trailers", "compressed", "no body"} {
-		m := idempotent.Middleware{Client: c, Service: "replayed " + name, Principal: func(*http.Request) string { return "" }}
+		m := idempotent.Middleware{Client: c, Service: "replayed " + name, Principal: func(*http.Request) string { return "alice" }}
 		h := outer(m.Wrap(handlers[name]))
 		first, again := overHTTP1(t, h, "gzip"), overHTTP1(t, h, "gzip")
 		require.Equal(t, "true", again.header.Get("Idempotent-Replayed"), name)

@@ -36,9 +36,9 @@ type Middleware struct {
 	// instances of the service.
 	Inbox *sqlinbox.Inbox
 	// Principal returns the authenticated caller, such as a tenant or user. It is required. Each
-	// principal has its own keys and responses, so return "" only if all callers may see each
-	// other's responses. It is stored, so do not return a credential. A placeholder such as "<nil>"
-	// results in 500.
+	// principal has its own keys and responses. It is stored, so do not return a credential. For a
+	// public endpoint, return [Anonymous]. A placeholder such as "<nil>" results in 500, and so does
+	// an empty principal unless KeyFunc is set.
 	Principal func(*http.Request) string
 	// KeyFunc, if set, returns the key to use instead of the Idempotency-Key header, such as a
 	// webhook's delivery ID. It must not modify body. An error results in 400, and an empty key counts
@@ -81,6 +81,10 @@ type Middleware struct {
 	ErrorWriter func(w http.ResponseWriter, r *http.Request, e Problem)
 }
 
+// Anonymous is the principal of a public endpoint. All callers with this principal share their keys,
+// so one who repeats another's key and request gets that caller's response.
+const Anonymous = httponce.Anonymous
+
 // Wrap runs next in a transaction, at most once for each request. It panics if Inbox or Principal is
 // not set, or if Timeout, MaxRunning or MaxRequest is negative.
 //
@@ -101,7 +105,7 @@ func (m Middleware) Wrap(next http.Handler) http.Handler {
 	h := &handler{Middleware: m, next: next, store: store}
 	h.options = httponce.Options{Store: weak.Make(m.Inbox), Service: store.Consumer, Principal: m.Principal,
 		KeyFunc: m.KeyFunc, FingerprintFunc: m.FingerprintFunc, Required: m.Required, Deciding: m.Deciding,
-		MaxRequest: m.MaxRequest, ErrorWriter: httponce.ErrorWriterOf(m.ErrorWriter)}
+		MaxRequest: m.MaxRequest, ErrorWriter: httponce.ErrorWriterOf(m.ErrorWriter), Package: "sqlidempotent"}
 	return http.HandlerFunc(h.serve)
 }
 

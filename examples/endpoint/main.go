@@ -34,7 +34,7 @@ func main() {
 	keys := idempotent.New(c, "orders", userOf) // use the same name on all instances
 
 	mux := http.NewServeMux() // gRPC adds debug routes to the default mux
-	mux.Handle("POST /charges", validate(keys.Wrap(http.HandlerFunc(charge))))
+	mux.Handle("POST /charges", authenticate(validate(keys.Wrap(http.HandlerFunc(charge)))))
 
 	stopping, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -51,8 +51,25 @@ func main() {
 	}
 }
 
-// Replace this with the ID of the authenticated user.
-func userOf(*http.Request) string { return "ada" }
+type userKey struct{}
+
+// authenticate stands for your own authentication, which must run outside Wrap.
+func authenticate(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		user, password, _ := r.BasicAuth()
+		if user != "ada" || password != "secret" {
+			http.Error(w, "unauthorized", http.StatusUnauthorized)
+			return
+		}
+		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), userKey{}, user)))
+	})
+}
+
+// userOf returns the user that authenticate has verified.
+func userOf(r *http.Request) string {
+	user, _ := r.Context().Value(userKey{}).(string)
+	return user
+}
 
 // validate runs outside Wrap, so a corrected request can keep its key.
 func validate(next http.Handler) http.Handler {

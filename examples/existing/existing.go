@@ -46,5 +46,11 @@ func servePgx(ctx context.Context, pool *pgxpool.Pool, newRouter func(*kvpgx.Poo
 	return sqlidempotent.Middleware{Inbox: inbox, Principal: userOf}.Wrap(router), nil
 }
 
-// Replace this with the ID of the authenticated user.
-func userOf(*http.Request) string { return "ada" }
+// userKey is the context key under which the service's authentication stores the verified user.
+type userKey struct{}
+
+// userOf relies on the authentication, so mount that around the handlers of this file.
+func userOf(r *http.Request) string {
+	user, _ := r.Context().Value(userKey{}).(string)
+	return user
+}

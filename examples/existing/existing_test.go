@@ -32,8 +32,9 @@ func inserting(t *testing.T, exec func(ctx context.Context, path string) error) 
 }
 
 func postTwice(handler http.Handler, path, key string) {
+	authenticated := context.WithValue(context.Background(), userKey{}, "ada")
 	for range 2 {
-		r := httptest.NewRequest(http.MethodPost, path, nil)
+		r := httptest.NewRequestWithContext(authenticated, http.MethodPost, path, nil)
 		if key != "" {
 			r.Header.Set("Idempotency-Key", key)
 		}

@@ -138,6 +138,7 @@ func TestGinInternalRedirectStoresNoSuccess(t *testing.T) {
 	for range 2 {
 		request, response := httptest.NewRequest(http.MethodPut, "/old", nil), httptest.NewRecorder()
 		request.Header.Set("Idempotency-Key", "key")
+		request.SetBasicAuth("ada", passwords["ada"])
 		api.ServeHTTP(response, request)
 		require.Equal(t, http.StatusBadGateway, response.Code)
 	}
@@ -178,6 +179,7 @@ func TestGinBodyThatAnEarlierHandlerHasBoundCanBeFingerprinted(t *testing.T) {
 	for _, body := range []string{"1", "1", "2"} {
 		request, response := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body)), httptest.NewRecorder()
 		request.Header.Set("Idempotency-Key", "key")
+		request.SetBasicAuth("ada", passwords["ada"])
 		api.ServeHTTP(response, request)
 		statuses = append(statuses, response.Code)
 	}
@@ -200,6 +202,7 @@ func TestGinInternalRedirectCommitsItsSuccess(t *testing.T) {
 	for _, body := range []string{"charged", ""} { // The body bypasses the middleware, so it is not stored.
 		request, response := httptest.NewRequest(http.MethodPut, "/old", nil), httptest.NewRecorder()
 		request.Header.Set("Idempotency-Key", "key")
+		request.SetBasicAuth("ada", passwords["ada"])
 		api.ServeHTTP(response, request)
 		require.Equal(t, http.StatusCreated, response.Code)
 		require.Equal(t, body, response.Body.String())
@@ -221,6 +224,7 @@ func TestGinKeepsABodyThatAnEarlierHandlerHasReplaced(t *testing.T) {
 	request := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"Payload":"inner"}`))
 	response := httptest.NewRecorder()
 	request.Header.Set("Idempotency-Key", "key")
+	request.SetBasicAuth("ada", passwords["ada"])
 	api.ServeHTTP(response, request)
 	require.Equal(t, "inner", response.Body.String())
 }

@@ -127,8 +127,12 @@ func authenticate(next http.Handler) http.Handler {
 	})
 }
 
-// userOf is the middleware's Principal. It relies on the password check that has run before it.
+// userOf is the middleware's Principal. It verifies the password itself, because each router keeps
+// the authenticated user in another place. The middleware rejects an empty principal.
 func userOf(r *http.Request) string {
-	user, _, _ := r.BasicAuth()
+	user, password, _ := r.BasicAuth()
+	if !isValid(user, password) {
+		return ""
+	}
 	return user
 }

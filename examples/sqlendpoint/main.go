@@ -56,7 +56,7 @@ func run(ctx context.Context) error {
 	keys := sqlidempotent.Middleware{Inbox: inbox, Principal: userOf}
 	accounts := &accounts{db: sqlidempotent.Join(pool)}
 	mux := http.NewServeMux()
-	mux.Handle("POST /charges", keys.Wrap(http.HandlerFunc(accounts.charge)))
+	mux.Handle("POST /charges", authenticate(keys.Wrap(http.HandlerFunc(accounts.charge))))
 
 	address := cmp.Or(os.Getenv("LISTEN"), "127.0.0.1:8080")
 	server := &http.Server{Addr: address, Handler: mux, ReadTimeout: 10 * time.Second}
@@ -69,8 +69,25 @@ func run(ctx context.Context) error {
 	return server.Shutdown(context.Background()) // lets running handlers commit
 }
 
-// Replace this with the ID of the authenticated user.
-func userOf(*http.Request) string { return "ada" }
+type userKey struct{}
+
+// authenticate stands for your own authentication, which must run outside Wrap.
+func authenticate(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		user, password, _ := r.BasicAuth()
+		if user != "ada" || password != "secret" {
+			http.Error(w, "unauthorized", http.StatusUnauthorized)
+			return
+		}
+		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), userKey{}, user)))
+	})
+}
+
+// userOf returns the user that authenticate has verified.
+func userOf(r *http.Request) string {
+	user, _ := r.Context().Value(userKey{}).(string)
+	return user
+}
 
 type accounts struct{ db *sql.DB }
 

@@ -54,6 +54,14 @@ func TestResponsesSurviveRestarts(t *testing.T) {
 	require.Empty(t, s.output.String())
 }
 
+func TestUnverifiedCallerGetsNoStoredResponse(t *testing.T) {
+	s := newService(t)
+	s.start()
+	sendRequests(t, s.address)
+	wrongPassword := strings.NewReplacer("127.0.0.1:8080", s.address, "ada:secret", "ada:wrong")
+	require.Equal(t, strings.Repeat("unauthorized\n", 3), runRequests(t, wrongPassword))
+}
+
 func TestStatementsAlsoRunOnPostgreSQL(t *testing.T) {
 	slow.Test(t)
 	postgres, err := sqlserver.StartPostgres("fsync=on")
@@ -71,7 +79,8 @@ func TestStatementsAlsoRunOnPostgreSQL(t *testing.T) {
 	inbox, err := sqlinbox.Open(t.Context(), db, sqlinbox.Postgres, "orders")
 	require.NoError(t, err)
 	charge := http.HandlerFunc((&accounts{db: sqlidempotent.Join(db)}).charge)
-	server := httptest.NewServer(sqlidempotent.Middleware{Inbox: inbox, Principal: userOf}.Wrap(charge))
+	keys := sqlidempotent.Middleware{Inbox: inbox, Principal: userOf}
+	server := httptest.NewServer(authenticate(keys.Wrap(charge)))
 	defer server.Close()
 	sendRequests(t, server.Listener.Addr().String())
 }
@@ -104,10 +113,16 @@ func (s *service) start() *exec.Cmd {
 
 // sendRequests runs the guide's commands, and expects the guide's output.
 func sendRequests(t *testing.T, address string) {
-	script := strings.ReplaceAll(doctest.Blocks(t, guide, "send-request")[0].Text, "127.0.0.1:8080", address)
+	out := runRequests(t, strings.NewReplacer("127.0.0.1:8080", address))
+	require.Equal(t, doctest.Blocks(t, guide, "responses")[0].Text, out)
+}
+
+// runRequests runs the guide's commands with some changes, and returns their output.
+func runRequests(t *testing.T, changes *strings.Replacer) string {
+	script := changes.Replace(doctest.Blocks(t, guide, "send-request")[0].Text)
 	out, err := exec.CommandContext(t.Context(), "bash", "-e", "-c", script).CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	require.Equal(t, doctest.Blocks(t, guide, "responses")[0].Text, string(out))
+	return string(out)
 }
 
 func (s *service) query(statement string) (value int) {

@@ -37,6 +37,8 @@ var middlewareCases = map[string]func(*order){
 	"retryable failures":    testRetryableFailures,
 	"abandoned handlers":    testAbandonedHandlers,
 	"placeholder principal": testPlaceholderPrincipal,
+	"empty principal":       testEmptyPrincipal,
+	"rejected request":      testRejectedRequest,
 	"mounted twice":         testMountedTwice,
 	"legacy keys":           testLegacyKeys,
 	"custom key":            testCustomKey,
@@ -266,6 +268,33 @@ func testPlaceholderPrincipal(o *order) {
 	require.Equal(o, http.StatusInternalServerError, response.status)
 	o.ran(0)
 	o.with("X-User", "null:42").succeeds() // a user without a tenant
+}
+
+// Authentication that runs inside the middleware leaves every caller's principal empty.
+func testEmptyPrincipal(o *order) {
+	o.succeeds() // Without X-User, the caller is anonymous.
+	require.Equal(o, "completed", o.cluster.message(o.T, middlewareConsumer, o.anonymousKey()).State)
+	o.with("X-User", "").everywhere(func(o *order) {
+		require.Equal(o, http.StatusInternalServerError, sendUntilDone(o.T, o.request()).status, o.describe())
+	})
+	o.ran(1)
+
+	webhook := o.another("custom")
+	webhook = webhook.withBody(fmt.Sprintf(`{"id": %q}`, webhook.id))
+	webhook.with("X-User", "").succeeds()
+	webhook.replays(http.StatusCreated, doneBody)
+	webhook.ran(1)
+}
+
+// Callers retry 409, which can never help a request that was permanently rejected.
+func testRejectedRequest(o *order) {
+	o.with("X-Status", "500").fail()
+	o.rejected("409 UNCERTAIN unknown")
+	o.cluster.kvclient(o.T, "inbox", "resolve", middlewareConsumer, o.anonymousKey(), "--dead", "--reason", "refunded")
+	for _, r := range o.rejected("422 DEAD not_applied") {
+		require.Empty(o, r.header.Get("Retry-After"))
+	}
+	o.ran(1)
 }
 
 // Go's middleware of 0.2.0 to 0.10.0 stored a response under a second key, to which the first refers.

@@ -35,7 +35,7 @@ func testConcurrentRequests(o *order) {
 	require.Equal(o, 1, executed)
 	o.replays(http.StatusCreated, doneBody)
 	o.ran(1)
-	key := fmt.Sprintf("request 0:,4:POST,%d:%s,%d:%s,", len(o.path), o.path, len(o.id), o.id)
+	key := o.anonymousKey()
 	require.Equal(o, "completed", o.cluster.message(o.T, middlewareConsumer, key).State)
 	// The caller got the error, so the dead letter is discarded. That step has a short timeout.
 	eventually(o.T, "the dead letter is discarded", func() bool {

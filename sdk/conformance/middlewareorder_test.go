@@ -45,6 +45,11 @@ func (o *order) request() httpRequest {
 	return httpRequest{o.method, o.service + o.path, o.header, []byte(o.body)}
 }
 
+// anonymousKey returns the message key of a POST request without a user, whose principal is empty.
+func (o *order) anonymousKey() string {
+	return fmt.Sprintf("request 0:,4:POST,%d:%s,%d:%s,", len(o.path), o.path, len(o.id), o.id)
+}
+
 // everywhere calls f with the same request for each service.
 func (o order) everywhere(f func(*order)) {
 	for _, o.service = range o.services {

@@ -105,7 +105,7 @@ func startGoService(t *testing.T, c *cluster, d *downstream) string {
 	t.Cleanup(func() { assert.NoError(t, kv.Close(context.Background())) })
 	handlers := map[string]http.Handler{}
 	for name, m := range goVariants(idempotent.Middleware{
-		Client: kv, Service: middlewareConsumer, Principal: func(r *http.Request) string { return r.Header.Get("X-User") },
+		Client: kv, Service: middlewareConsumer, Principal: userOf,
 		Lease: time.Minute, MaxRequest: maxRequestBytes, MaxResponse: maxResponseBytes, Deciding: []string{"account"},
 		Refusals: []int{http.StatusUnauthorized}, Wait: 20 * time.Millisecond,
 	}) {
@@ -132,6 +132,14 @@ func startGoService(t *testing.T, c *cluster, d *downstream) string {
 		server.Close()
 	})
 	return server.URL
+}
+
+// userOf takes a request without X-User for one to a public endpoint.
+func userOf(r *http.Request) string {
+	if _, present := r.Header["X-User"]; !present {
+		return idempotent.Anonymous
+	}
+	return r.Header.Get("X-User")
 }
 
 type goHandler struct{ downstream *downstream }

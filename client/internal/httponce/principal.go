@@ -1,6 +1,7 @@
 package httponce
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"unicode"
@@ -8,18 +9,33 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 )
 
+// Anonymous declares that an endpoint is public. Message keys have the empty principal in its place.
+// The SDKs use the same value.
+const Anonymous = "\x00anonymous"
+
 // identifyCaller sets the principal, or responds with an error and returns false.
 func (r *Request) identifyCaller() bool {
 	r.inspect(func() { r.principal = r.Principal(r.HTTP) })
-	placeholder, only := placeholderIn(r.principal)
-	if only {
-		r.Warn("Principal returned the placeholder %q, which does not identify a caller; "+
-			"authenticate before this middleware, and reject anonymous requests there", placeholder)
-		r.WriteRefused(Internal("the service could not identify the caller"))
-	} else if placeholder != "" {
+	switch placeholder, only := placeholderIn(r.principal); {
+	case r.principal == Anonymous:
+		r.principal = ""
+	case r.principal == "" && r.KeyFunc == nil: // A webhook has a signature instead of a user.
+		r.rejectCaller("an empty string")
+		return false
+	case only:
+		r.rejectCaller(fmt.Sprintf("the placeholder %q", placeholder))
+		return false
+	case placeholder != "":
 		r.WarnOnce("a principal contains the placeholder %q; check that the rest identifies the caller", placeholder)
 	}
-	return !only
+	return true
+}
+
+// rejectCaller responds to a request whose principal would let callers see each other's responses.
+func (r *Request) rejectCaller(principal string) {
+	r.Warn("Principal returned %s, which does not identify a caller; authenticate before this middleware, "+
+		"and reject anonymous requests there, or return %s.Anonymous if the endpoint is public", principal, r.Package)
+	r.WriteRefused(Internal("the service could not identify the caller"))
 }
 
 // placeholderIn returns the part of a principal that looks like an unset variable, or "", and

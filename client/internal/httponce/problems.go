@@ -34,7 +34,8 @@ var (
 		Detail: idempotencykey.Reused}
 	Uncertain = problem.Details{Status: http.StatusConflict, RetryAfter: 60,
 		Detail: "an earlier attempt may have taken effect; an operator must resolve the request"}
-	Dead = problem.Details{Status: http.StatusConflict, Outcome: problem.NotApplied,
+	// Dead does not have the status 409, because callers retry that.
+	Dead = problem.Details{Status: http.StatusUnprocessableEntity, Outcome: problem.NotApplied,
 		Detail: "the request was permanently rejected"}
 	ResponseGone = gone(idempotencykey.ResponseGone)
 	OutcomeGone  = problem.Details{Status: http.StatusGone, Code: "ANSWER_GONE", Outcome: problem.Unknown,

@@ -17,6 +17,8 @@ import (
 
 // Options are those that both kinds of middleware have. See idempotent.Middleware.
 type Options struct {
+	// Package is the name of the middleware's package, which remedies mention.
+	Package string
 	// Store is a weak pointer to the client or inbox. With Service, it is the scope of WarnOnce.
 	Store              any
 	Service            string

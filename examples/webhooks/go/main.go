@@ -52,7 +52,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer c.Close(context.Background())
-	once := idempotent.New(c, "github", func(*http.Request) string { return "" })
+	once := idempotent.New(c, "github", func(*http.Request) string { return idempotent.Anonymous })
 	once.KeyFunc, once.FingerprintFunc, once.MaxRequest = deliveryID, rawBody, maxBodyBytes
 	mux := http.NewServeMux() // gRPC adds debug routes to the default mux
 	mux.Handle("POST /webhook", verifySignature(secret, once.Wrap(http.HandlerFunc(handle))))

@@ -43,15 +43,19 @@ func storeReference(m *idempotent.Middleware, r *http.Request, body []byte) erro
 	if err != nil {
 		return err
 	}
+	principal := m.Principal(r)
+	if principal == idempotent.Anonymous {
+		principal = ""
+	}
 	path := r.URL.EscapedPath()
-	legacyKey := requestkey.Legacy(m.Principal(r), r.Method, cmp.Or(r.Pattern, path), key)
+	legacyKey := requestkey.Legacy(principal, r.Method, cmp.Or(r.Pattern, path), key)
 	legacyFingerprint := sha256.Sum256([]byte(requestkey.Join(path, r.URL.RawQuery, string(body))))
 	target, err := json.Marshal(map[string][]byte{"Key": []byte(legacyKey), "Fingerprint": legacyFingerprint[:]})
 	if err != nil {
 		return err
 	}
 	reference := client.RecordResult(append([]byte("idempotent: see "), target...))
-	current := client.Message{Key: currentKey(m.Principal(r), r, key), Fingerprint: fingerprint(r, body, m.Deciding)}
+	current := client.Message{Key: currentKey(principal, r, key), Fingerprint: fingerprint(r, body, m.Deciding)}
 	_, err = m.Client.Consumer(m.Service).Process(r.Context(), current, nil, reference)
 	if _, decided := errors.AsType[*client.MessageError](err); decided { // The middleware finds the same state.
 		return nil

@@ -53,13 +53,20 @@ import { Wait } from "./middleware/wait.js";
 
 export type { Problem };
 
+/**
+ * The principal of a public endpoint. All callers with this principal share their keys, so one who
+ * repeats another's key and request gets that caller's response.
+ */
+export const ANONYMOUS = "\x00anonymous";
+
 export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessage> {
   client: Client;
   /** The inbox consumer that all instances of the service share. */
   service: string;
   /**
    * Returns the authenticated caller. Callers with the same principal share keys and can receive
-   * each other's responses.
+   * each other's responses. For a public endpoint, return `ANONYMOUS`. An empty string is an error,
+   * unless `key` is set.
    */
   principal: (req: Req) => string | Promise<string>;
   /** Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID. */
@@ -246,12 +253,20 @@ class Exchange<Req extends IncomingMessage> {
     return new Digest(createHash("sha256").update(data).digest());
   }
 
-  async #messageKey(key: string): Promise<PrivateKey> {
+  /** Returns the principal as message keys contain it. */
+  async #principal(): Promise<string> {
     const principal: unknown = await this.settings.principal(this.req);
+    if (principal === ANONYMOUS) return "";
     // A default or a placeholder would let callers see each other's responses.
-    const remedy = "authenticate before this middleware, and reject anonymous requests there";
+    const remedy =
+      "authenticate before this middleware, and reject anonymous requests there, " +
+      'or return ANONYMOUS from "kvonce/express" if the endpoint is public';
     if (typeof principal !== "string") {
       throw new TypeError(`principal must return a string, not ${typeName(principal)}; ${remedy}`);
+    }
+    // A webhook has a signature instead of a user.
+    if (principal === "" && !this.settings.key) {
+      throw new TypeError(`principal returned an empty string, which does not identify a caller; ${remedy}`);
     }
     const { placeholder, only } = placeholderIn(principal);
     if (placeholder && only) {
@@ -261,6 +276,11 @@ class Exchange<Req extends IncomingMessage> {
       const text = `a principal contains the placeholder "${placeholder}"; check that the rest identifies the caller`;
       this.#warnOnce("placeholder", text);
     }
+    return principal;
+  }
+
+  async #messageKey(key: string): Promise<PrivateKey> {
+    const principal = await this.#principal();
     const build = (name: string) => (this.settings.key ? customMessageKey(name, key) : messageKey(this.req, name, key));
     // The principal may be a credential, such as an API key.
     return new PrivateKey(build(principal), build(principal && "***"));

@@ -12,7 +12,7 @@ import { setImmediate, setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
 
 import { Client } from "kvonce";
-import { idempotent, nothingDone } from "kvonce/express";
+import { ANONYMOUS, idempotent, nothingDone } from "kvonce/express";
 
 const GRANT = { status: "granted", fence: 7, attempts: 1, lease_ms: 600_000, downstream_key: "k" };
 const processed = () => Response.json({ status: "processed", result: "" });
@@ -28,7 +28,7 @@ async function serve(t, { handler, outer, begin = () => GRANT, end = processed, 
     return response instanceof Response ? response : Response.json(response);
   };
   const client = new Client({ endpoints: "http://127.0.0.1:1", timeoutMs: 600_000, fetch: cluster });
-  const middleware = idempotent({ client, service: "s", principal: () => "", ...options });
+  const middleware = idempotent({ client, service: "s", principal: () => ANONYMOUS, ...options });
   const server = createServer(async (req, res) => {
     await outer?.(req, res);
     middleware(req, res, (error) => (error ? res.writeHead(500).end(String(error)) : handler(req, res)));
@@ -175,6 +175,7 @@ test("a request that cannot be identified does not reach the cluster", async (t)
     [{ outer: (req) => text(req) }, /BODY_CONSUMED/],
     [{ principal: async () => undefined }, /principal must return a string, not undefined; authenticate/],
     [{ principal: (req) => String(req.user?.id) }, /principal returned "undefined", .* authenticate/],
+    [{ principal: (req) => req.user?.id ?? "" }, /principal returned an empty string, .* authenticate .* ANONYMOUS/],
     [{ principal: () => "undefined:undefined" }, /principal returned "undefined"/],
     [{ principal: () => "null/[object Object]" }, /principal returned "null"/],
     [{ principal: () => "NaN-null" }, /principal returned "NaN"/],
@@ -201,6 +202,12 @@ test("a warning omits the principal, which may be a credential", async (t) => {
     await Promise.all([warned(/stopped trying to record the outcome of message "(request|key) 3:\*\*\*,/), post()]);
     assert.doesNotMatch(warnings.join(), /sk_secret/);
   }
+});
+
+test("a permanently rejected request gets a status that callers do not retry", async (t) => {
+  const begin = () => Response.json({ code: "DEAD", outcome: "not_applied" }, { status: 409 });
+  const response = await (await serve(t, { begin })).post();
+  assert.deepEqual([response.status, (await response.json()).code], [422, "DEAD"]);
 });
 
 test("an expired response", async (t) => {
@@ -487,7 +494,7 @@ test("a caller that stops reading does not block the handler", async (t) => {
 /** Puts another instance of the middleware, whose cluster always sends `reply`, before a handler. */
 function mount(service, reply, handler) {
   const client = new Client({ endpoints: "http://127.0.0.1:1", timeoutMs: 600_000, fetch: async (url) => reply(url) });
-  const inner = idempotent({ client, service, principal: () => "" });
+  const inner = idempotent({ client, service, principal: () => ANONYMOUS });
   return (req, res) => inner(req, res, (error) => (error ? res.writeHead(500).end(String(error)) : handler(req, res)));
 }
 

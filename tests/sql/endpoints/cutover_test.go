@@ -143,6 +143,7 @@ func (m *move) checkRetries(t *testing.T, inbox *sqlinbox.Inbox, request pastReq
 	case resolvedResult:
 		require.Equal(t, response{status: http.StatusOK, body: operatorResult}, first)
 	case rejected:
-		require.Equal(t, http.StatusConflict, first.status, first.body)
+		require.Equal(t, http.StatusUnprocessableEntity, first.status, first.body)
+		require.Contains(t, first.body, `"code":"DEAD"`)
 	}
 }

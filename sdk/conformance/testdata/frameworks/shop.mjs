@@ -1,5 +1,7 @@
 // The side effects that the recipes import. The test's downstream server counts them.
 
+import { ANONYMOUS } from "kvonce/express";
+
 export async function effect(name, key = "") {
   await (await fetch(`${process.env.DOWNSTREAM}/${name}?pid=${process.pid}&key=${key}`)).text();
 }
@@ -9,6 +11,6 @@ export async function charge(order, key) {
   return { charged: order };
 }
 
-export const userOf = (req) => Buffer.from(req.get("X-User") ?? "", "latin1").toString();
+export const userOf = (req) => Buffer.from(req.get("X-User") ?? ANONYMOUS, "latin1").toString();
 
 export const limitRate = (_req, _res, next) => next();

@@ -72,8 +72,8 @@ export function rejection(error: KvonceError): Problem {
       return retry(409, "the request is still in progress; retry later", 1);
     case "UNCERTAIN":
       return retry(409, "an earlier attempt may have taken effect; an operator must resolve the request", 60);
-    case "DEAD":
-      return new Problem(409, code, "the request was permanently rejected", "not_applied");
+    case "DEAD": // Callers would retry 409.
+      return new Problem(422, code, "the request was permanently rejected", "not_applied");
     case "KEY_TOO_LONG":
       return new Problem(414, code, "the path is too long to record");
   }

@@ -1,11 +1,10 @@
 """Uses of the ASGI middleware that could repeat or lose a side effect."""
 
 import asyncio
-import functools
 
 import kvonce
 import pytest
-from fastapi import APIRouter, Depends, FastAPI
+from fastapi import FastAPI
 from fastapi.responses import StreamingResponse
 from support import Nodes, ok, problem
 from test_asgi import Server, respond
@@ -120,47 +119,6 @@ def test_a_response_is_stored_after_access_is_restored(status, code):
     server = Server(responding(201), Nodes(complete=[problem(status, code, "refused")]))
     asyncio.run(main())
     assert [body["result"][-4:] for body in server.nodes.bodies("complete")] == ["done"]
-
-
-def session():
-    yield
-
-
-class Sessions:
-    async def __call__(self):
-        yield
-
-
-SESSION = Depends(session)
-
-
-def repository(_=SESSION):
-    pass
-
-
-@pytest.mark.parametrize(
-    ("dependency", "warns"),
-    [
-        (SESSION, True),
-        (Depends(repository), True),
-        (Depends(Sessions()), True),
-        (Depends(functools.partial(session)), True),
-        (Depends(session, scope="function"), False),
-        (Depends(session, scope="request"), False),
-        (Depends(Sessions), False),
-    ],
-)
-def test_a_dependency_that_ends_after_the_response_causes_one_warning_per_route(caplog, dependency, warns):
-    app = FastAPI(dependencies=[dependency])
-    app.post("/charges/{id}")(lambda: "paid")
-    router = APIRouter()
-    router.post("/refunds")(lambda: "paid")
-    app.include_router(router)
-    server = Server(app)
-    for path in ("/charges/1", "/charges/2", "/refunds"):
-        asyncio.run(server.post(path=path, query_string=b""))
-    assert server.nodes.calls() == ["begin", "complete"] * 3
-    assert len(caplog.records) == caplog.text.count('scope="function"') == (2 if warns else 0)
 
 
 @pytest.mark.parametrize(("inner", "streams"), [(True, True), (True, False), (False, True)])

@@ -4,10 +4,8 @@ It imports none of them.
 """
 
 import functools
-import inspect
 import logging
 import sys
-from collections.abc import Iterator
 from contextlib import suppress
 
 _log = logging.getLogger("kvonce")
@@ -63,26 +61,6 @@ def warn_of_hard_time_limit() -> None:
 @functools.lru_cache(maxsize=1024)  # once for each task
 def _warn_of_dropped_task(name: str) -> None:
     _log.warning("Celery drops the task %r unfinished if it reaches its time_limit; set a lower soft_time_limit", name)
-
-
-def late_dependencies(app: object, route: object) -> list[str]:
-    """Name the FastAPI dependencies that end after the response only because that is the default."""
-    # Newer versions keep what include_router adds to a route in a separate context.
-    contexts = getattr(sys.modules.get("fastapi.routing"), "iter_route_contexts", lambda _: ())
-    included = [each for each in contexts(getattr(app, "routes", ())) if getattr(each, "original_route", None) is route]
-    return sorted({name for each in (route, *included) for name in _late_names(getattr(each, "dependant", None))})
-
-
-def _late_names(dependant: object) -> Iterator[str]:
-    for dependency in getattr(dependant, "dependencies", ()):
-        if getattr(dependency, "scope", "unsupported") is None and _yields(dependency.call):
-            yield getattr(dependency.call, "__name__", type(dependency.call).__name__)
-        yield from _late_names(dependency)
-
-
-def _yields(call: object) -> bool:
-    candidates = (call, inspect.unwrap(call), type(call).__call__) if callable(call) else ()
-    return any(inspect.isgeneratorfunction(each) or inspect.isasyncgenfunction(each) for each in candidates)
 
 
 def hides_failed_streams(app: object) -> bool:

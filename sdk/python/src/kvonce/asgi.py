@@ -15,11 +15,12 @@ from ._async_client import AsyncClient
 from ._encoding import Data, Duration, Json, dump_json, to_bytes, to_flag, to_integer, to_seconds
 from ._errors import ConflictError, InProgressError, KvonceError, NotSent, ResultUnavailableError, invalid
 from ._fingerprint import Digest
-from ._frameworks import hides_failed_streams, late_dependencies
+from ._frameworks import hides_failed_streams
 from ._inbox.grant import Grant
 from ._inbox.message import Message, OnceOptions, Policy, PrivateKey
 from ._inbox.once import acquire
 from ._middleware.buffer import decode_headers
+from ._middleware.late_dependencies import LateDependencies
 from ._middleware.lease import Supervisor
 from ._middleware.request_identity import UNSET, Request, custom_message_key, placeholder_in
 from ._middleware.run import (
@@ -129,7 +130,6 @@ class IdempotencyMiddleware:
         self._policy = Policy(client._cluster, service, options)
         self._codec = self._policy.codec(record)
         self._warned: set[str] = set()
-        self._checked_routes: set[int] = set()  # by identity, because routes are not hashable
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or scope["method"] in _SAFE_METHODS or not self._applies_to(_route_path(scope)):
@@ -222,6 +222,9 @@ class IdempotencyMiddleware:
         if outer := run.outer_claim(self._service, name):
             await self._serve_nested(run, outer)
             return None
+        late_dependencies = LateDependencies(self._app, run.scope)
+        late_dependencies.reject_background_tasks()
+        run.commits_after_response = late_dependencies.exist
         run.label, run.claim = name.label, Claim(self._service, name, self._policy.rerunnable, self._refusals)
         try:
             stored = await self._handle(run, name, await self._digest(run, request))
@@ -311,7 +314,6 @@ class IdempotencyMiddleware:
             raise
         await runner.run(grant.complete(stored, self._codec))
         self._check_response(run)
-        self._check_route(run.scope.get("app"), run.scope.get("route"))
         return stored
 
     def _accept_refusal(self, status: int) -> bool:
@@ -331,18 +333,6 @@ class IdempotencyMiddleware:
             self._warn_once(
                 'in %r, an inner @app.middleware("http") would end a failed stream normally, and that response '
                 "would be stored; add IdempotencyMiddleware before any other middleware"
-            )
-
-    def _check_route(self, app: object, route: object) -> None:
-        if id(route) in self._checked_routes:
-            return
-        self._checked_routes.add(id(route))
-        if names := late_dependencies(app, route):
-            _log.warning(
-                "route %s has dependencies that end after its response is stored (%s), so retries would get a success "
-                'after a failed commit; pass scope="function" to Depends, or scope="request" if they commit nothing',
-                getattr(route, "path", route),
-                ", ".join(names),
             )
 
     def _warn_once(self, text: str, *args: object) -> None:

@@ -67,6 +67,7 @@ class Run:
         self.body = b""
         self.task: asyncio.Task[None] | None = None
         self.nothing_done = False
+        self.commits_after_response: Callable[[], bool] = lambda: False
         self.buffer = ResponseBuffer(limit)
         self.started = asyncio.Event()  # the application has sent a part of the body
         self.responded = asyncio.Event()
@@ -78,6 +79,7 @@ class Run:
         self._has_gap = False  # a part of the body could not be passed on
         self._interrupted = False
         self._storable = False
+        self._awaits_commit = False  # the response is complete, but valid only if the application returns
         self._finished = asyncio.Event()
         outer = _current_run.get(None)  # A background task inherits a run that has finished.
         self._outer: Run | None = outer if outer and not outer._finished.is_set() else None
@@ -115,7 +117,7 @@ class Run:
         await self._app(self.scope, self._receive, self._server_send)
 
     async def execute(self, runner: AsyncRunner) -> Response:
-        """Run the application until its response is complete, and return it if it is to be stored."""
+        """Run the application until its response is final, and return it if it is to be stored."""
         # If the request is cancelled, only the client can make a shutdown wait for background tasks.
         self.task = runner.detach(self._call_app())
         self.task.add_done_callback(lambda _: self._finished.set())
@@ -126,7 +128,7 @@ class Run:
             raise
         if self._interrupted and not self.nothing_done and not self._survived_interruption():
             raise InterruptedHandlerError("the response is incomplete, because the handler was cancelled")
-        status = self.buffer.status if self.buffer.complete and self.buffer.has_declared_length() is not False else 0
+        status = self.buffer.status if self._has_response() and self.buffer.has_declared_length() is not False else 0
         if self.nothing_done or self._is_refusal(status):
             raise NotSent(self._describe(status))
         if not 0 < status < 500 or status in _TRANSIENT_STATUSES:
@@ -135,7 +137,7 @@ class Run:
         return self.buffer.response()
 
     def interrupt(self) -> bool:
-        """Cancel the application, unless that was done before or its response is complete."""
+        """Cancel the application, unless that was done before or its response is final."""
         if self.task is None or self._interrupted or self._finished.is_set():
             return False
         self._interrupted = True
@@ -152,7 +154,7 @@ class Run:
 
     async def send_response(self) -> None:
         # Outer middleware might finish a partial response, and make it a success.
-        if self.buffer.complete and not self._has_gap:
+        if self._has_response() and not self._has_gap:
             for event in self.buffer.take():
                 await self._server_send(event)
 
@@ -163,10 +165,13 @@ class Run:
                 await self.responded.wait()
         self._disconnected.set()
 
+    def _has_response(self) -> bool:
+        return self.buffer.complete and not self._awaits_commit
+
     def _survived_interruption(self) -> bool:
         """An application that handles its cancellation may end a stream early, or report an error."""
         buffer = self.buffer
-        return buffer.complete and buffer.status < 400 and bool(buffer.has_declared_length())
+        return self._has_response() and buffer.status < 400 and bool(buffer.has_declared_length())
 
     def _describe(self, status: int) -> str:
         if status:
@@ -188,6 +193,8 @@ class Run:
                 text = "the handler of %r failed after its response was complete, and retries get that response: %r"
                 _log.error(text, self.label, error)
             raise
+        if not self._interrupted:  # An application that handles its cancellation may not have committed.
+            self._awaits_commit = False
 
     async def _receive(self) -> Event:
         if self._unread:
@@ -205,7 +212,10 @@ class Run:
             self.started.set()
         if overflow:
             await self._pass_on(overflow)
-        if self.buffer.complete:
+        if not self.buffer.complete:
+            return
+        self._awaits_commit = self.buffer.status < 500 and self.commits_after_response()
+        if not self._awaits_commit:
             self._finished.set()
             await self.responded.wait()  # Background tasks start after the response has been sent.
 

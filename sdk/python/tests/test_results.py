@@ -1,16 +1,19 @@
 """The types of results."""
 
+import asyncio
+import contextlib
 import dataclasses
 import enum
 import functools
 import json
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from types import SimpleNamespace
-from typing import Annotated, Any, Generic, NamedTuple, NewType, TypedDict, TypeVar
+from typing import Annotated, Any, ClassVar, Generic, NamedTuple, NewType, TypedDict, TypeVar
 from uuid import UUID
 
 import kvonce
@@ -163,3 +166,106 @@ def test_the_package_does_not_import_pydantic():
 def test_an_operators_result_need_not_be_json(kind, stored, expected):
     client = Nodes(begin=[ok(status="duplicate", result=stored, resolved=True)]).client(kind)
     assert client.once("c", "k", lambda _: pytest.fail("the function ran")) == expected
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+class Draft(pydantic.BaseModel):
+    note: str = pydantic.Field(default="", exclude=True)
+
+
+class Team(pydantic.BaseModel):
+    subteams: "list[Team]"
+    keys: "dict[str, DefinedLater | None]"
+
+
+class DefinedLater(pydantic.BaseModel):
+    key: pydantic.SecretBytes
+
+
+class Box(pydantic.BaseModel, Generic[T]):
+    content: T
+
+
+@pydantic.dataclasses.dataclass
+class Memo:
+    text: str = pydantic.Field(default="", exclude=True)
+
+
+@dataclasses.dataclass
+class Card:
+    pin: pydantic.Secret[int]
+
+
+@pytest.mark.parametrize(
+    ("hint", "place"),
+    [
+        (Login, "Login.password is a secret"),
+        (Draft, "Draft.note is excluded"),
+        (Team, "DefinedLater.key is a secret"),
+        (Card, "Card.pin is a secret"),
+        (pydantic.SecretStr, "the result is a secret"),
+        ("dict[str, list[Login]] | None", "Login.password"),
+        (Annotated[tuple[int, Draft], []], "Draft.note"),
+        (Page[Draft], "Draft.note"),
+        (Box[Card], "Card.pin"),
+        (Box[Memo], "Memo.text"),
+        (pydantic.RootModel[list[pydantic.SecretStr]], "root is a secret"),
+    ],
+)
+def test_a_type_whose_json_hides_a_value_is_rejected_before_the_function_runs(kind, hint, place):
+    nodes = Nodes()
+    with pytest.raises(kvonce.InvalidArgumentError, match=f"{place}.*serializer"):
+        nodes.client(kind).once("c", "k", returning(None, hint))
+    assert nodes.calls() == []
+
+
+def test_every_form_of_once_rejects_a_secret():
+    async def sign_up_async(_) -> Login:
+        pytest.fail("the function ran")
+
+    sign_up = returning(None, Login)
+    client, async_client = Nodes().client(), Nodes().client(kvonce.AsyncClient)
+    inbox = kvonce.SqlInbox("sqlite", "c")
+    with contextlib.closing(sqlite3.connect(":memory:")) as connection:
+        for call in (
+            lambda: client.once("c", "k", lambda _: None, result_type=Login),
+            lambda: client.handle("c", "k", sign_up),
+            lambda: client.once("c", key=str)(sign_up)(1),
+            lambda: asyncio.run(async_client.handle("c", "k", sign_up_async)),
+            lambda: asyncio.run(async_client.once("c", key=str)(sign_up_async)(1)),
+            lambda: inbox.once(connection, "k", sign_up),
+            lambda: asyncio.run(inbox.once_async(connection, "k", sign_up_async)),
+        ):
+            with pytest.raises(kvonce.InvalidArgumentError, match=r"Login\.password is a secret"):
+                call()
+
+
+class RevealedLogin(pydantic.BaseModel):
+    password: pydantic.SecretStr
+    token: Annotated[pydantic.SecretStr, pydantic.PlainSerializer(pydantic.SecretStr.get_secret_value)]
+
+    @pydantic.field_serializer("password", when_used="json")
+    def reveal(self, password):
+        return password.get_secret_value()
+
+
+@dataclasses.dataclass
+class Signed:
+    signing_key: ClassVar[pydantic.SecretStr]
+    text: str
+
+
+@pytest.mark.parametrize("value", [RevealedLogin(password="a", token="b"), Memo("kept"), Signed("text")])
+def test_a_type_that_stores_all_of_its_values_is_accepted(value):
+    assert deliver_twice(returning(value, type(value)))[:2] == (value, value)
+
+
+def test_a_serializer_can_store_a_secret():
+    login = Login(password="secret")
+    serializer = SimpleNamespace(
+        dumps=lambda login: login.password.get_secret_value(), loads=lambda data: Login(password=data.decode())
+    )
+    assert deliver_twice(returning(login, Login), serializer=serializer) == (login, login, "secret")

@@ -11,6 +11,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from . import _typed
 from ._encoding import Json, dump_json, read_bytes
 from ._errors import Declined, ResultUnavailableError, invalid
+from ._hidden_fields import find_hidden
 from ._nesting import mark_handled
 from ._txn import TxnResult, read_txn
 
@@ -59,6 +60,9 @@ class Codec:
         self._serializer = serializer
         self._type = _typed.return_type(fn) if result_type is None else result_type
         self._plain = _typed.is_plain(self._type)
+        if serializer is None and (hidden := find_hidden(self._type)):
+            remedy = "return a type without it, or pass a serializer that stores it"
+            raise invalid(f"{hidden}, so no caller would get its value; {remedy}")
 
     @property
     def has_serializer(self) -> bool:

@@ -66,12 +66,12 @@ def is_plain(hint: Any) -> bool:
 
 
 def _is_plain(hint: Any, outer: tuple[object, ...] = ()) -> bool:
-    hint, kind = _resolve(hint)
+    hint, kind = resolve(hint)
     if hint in outer:
         return True
-    if kind in _SCALARS or _is_model(kind) or dataclasses.is_dataclass(kind) or _is(kind, Enum, collections.abc.Set):
+    if kind in _SCALARS or is_model(kind) or dataclasses.is_dataclass(kind) or _is(kind, Enum, collections.abc.Set):
         return False
-    inner = [*get_args(hint), *_field_types(hint).values()]
+    inner = [*get_args(hint), *field_types(hint).values()]
     return all(_is_plain(member, (*outer, hint)) for member in inner)
 
 
@@ -80,7 +80,7 @@ _is_plain_cached = functools.lru_cache(1024)(_is_plain)
 
 def dump(value: Any, hint: Any) -> Any:
     """Convert what JSON cannot hold. The type matters only to tell the members of a union apart."""
-    hint, kind = _resolve(hint)
+    hint, kind = resolve(hint)
     if kind in _UNIONS:
         return _dump_union(value, hint)
     if isinstance(value, Enum):
@@ -88,7 +88,7 @@ def dump(value: Any, hint: Any) -> Any:
     for scalar, (dump_scalar, _) in _SCALARS.items():
         if isinstance(value, scalar):
             return dump_scalar(value)
-    if _is_model(type(value)):
+    if is_model(type(value)):
         return json.loads(value.model_dump_json(by_alias=False, round_trip=True))
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
@@ -101,14 +101,14 @@ def dump(value: Any, hint: Any) -> Any:
 
 def load(data: Any, hint: Any) -> Any:
     """Build a value of the type. Raise an exception if the data does not fit it."""
-    hint, kind = _resolve(hint)
+    hint, kind = resolve(hint)
     if kind in _UNIONS:
         return _load_union(data, hint)
     if kind in _SCALARS:
         return _SCALARS[kind][1](data)
     if _is(kind, Enum):
         return next((member for member in kind if dump(member, Any) == data), None) or kind(data)
-    if _is_model(kind):
+    if is_model(kind):
         # Before version 2.11, pydantic accepts a field's name only if the model allows it.
         by_name = "by_name" in inspect.signature(kind.model_validate_json).parameters
         return kind.model_validate_json(json.dumps(data), **({"by_name": True, "by_alias": False} if by_name else {}))
@@ -123,7 +123,7 @@ def load(data: Any, hint: Any) -> Any:
 
 
 def _load_object(data: dict[str, Any], hint: Any, kind: Any) -> Any:
-    key_type = (get_args(hint) or [Any])[0] if not _field_types(hint) else Any
+    key_type = (get_args(hint) or [Any])[0] if not field_types(hint) else Any
     values = {_load_key(key, key_type): load(item, member) for key, item, member in _entries(data, hint)}
     if not dataclasses.is_dataclass(kind):
         return values
@@ -136,7 +136,7 @@ def _load_object(data: dict[str, Any], hint: Any, kind: Any) -> Any:
 
 def _load_key(key: str, hint: Any) -> Any:
     """JSON turns a key that is a number into text."""
-    _, kind = _resolve(hint)
+    _, kind = resolve(hint)
     numeric = kind in (int, float, bool, timedelta) or (_is(kind, Enum) and key not in dump(list(kind), Any))
     return load(json.loads(key) if numeric else key, hint)
 
@@ -148,7 +148,7 @@ def _dump_union(value: Any, hint: Any) -> Any:
         return dump(value, members[0])
     for cls in type(value).__mro__:
         for member in members:
-            if _resolve(member)[1] is cls and not is_plain(member):
+            if resolve(member)[1] is cls and not is_plain(member):
                 return {_TAG: cls.__name__, "value": dump(value, member)}
     return dump(value, Any)
 
@@ -159,7 +159,7 @@ def _load_union(data: Any, hint: Any) -> Any:
         return load(data, members[0])
     if isinstance(data, dict) and _TAG in data:
         for member in members:
-            if getattr(_resolve(member)[1], "__name__", None) == data[_TAG]:
+            if getattr(resolve(member)[1], "__name__", None) == data[_TAG]:
                 return load(data["value"], member)
     return data
 
@@ -170,18 +170,18 @@ def _members(union: Any) -> list[Any]:
 
 def _entries(mapping: dict[Any, Any], hint: Any) -> list[tuple[Any, Any, Any]]:
     """Return each key with its value and the value's type."""
-    fields = _field_types(hint)
+    fields = field_types(hint)
     other = Any if fields else (get_args(hint) or [Any])[-1]
     return [(key, item, fields.get(key, other)) for key, item in mapping.items()]
 
 
 def _items(items: Any, hint: Any) -> list[tuple[Any, Any]]:
     """Return each item with its type. The last type applies to all further items."""
-    hints = [*_field_types(hint).values()] or [arg for arg in get_args(hint) if arg is not ...] or [Any]
+    hints = [*field_types(hint).values()] or [arg for arg in get_args(hint) if arg is not ...] or [Any]
     return [(item, hints[min(index, len(hints) - 1)]) for index, item in enumerate(items)]
 
 
-def _field_types(hint: Any) -> dict[str, Any]:
+def field_types(hint: Any) -> dict[str, Any]:
     """Return the fields of a dataclass, TypedDict or NamedTuple, with its type arguments applied."""
     kind = get_origin(hint) or hint
     if not (dataclasses.is_dataclass(kind) or _is(kind, dict, tuple)):
@@ -209,14 +209,14 @@ def _substitute(hint: Any, arguments: dict[Any, Any]) -> Any:
     return hint[tuple(arguments.get(parameter, Any) for parameter in parameters)] if parameters else hint
 
 
-def _resolve(hint: Any) -> tuple[Any, Any]:
+def resolve(hint: Any) -> tuple[Any, Any]:
     """Return the type behind Annotated, NewType or an alias, and its class without arguments."""
     if get_origin(hint) is typing.Annotated:
-        return _resolve(get_args(hint)[0])
+        return resolve(get_args(hint)[0])
     if isinstance(hint, typing.NewType):
-        return _resolve(hint.__supertype__)
+        return resolve(hint.__supertype__)
     if type(hint).__name__ == "TypeAliasType":
-        return _resolve(hint.__value__)
+        return resolve(hint.__value__)
     kind = get_origin(hint) or hint
     return hint, kind if isinstance(kind, type) or kind in _UNIONS else None
 
@@ -225,7 +225,7 @@ def _is(kind: Any, *bases: type) -> bool:
     return isinstance(kind, type) and issubclass(kind, bases)
 
 
-def _is_model(kind: Any) -> bool:
+def is_model(kind: Any) -> bool:
     """Recognize a pydantic model without importing pydantic."""
     return hasattr(kind, "model_validate_json")
 

@@ -17,10 +17,13 @@ import (
 
 // PublisherOptions configures [NewPublisherWithOptions].
 type PublisherOptions struct {
-	// RequireConsumer fails an event, so that the relay retries it, while its stream has interest
-	// retention and no consumer for its subject. Such a stream confirms and discards the event. The
-	// option needs permission to publish to $JS.API.STREAM.NAMES, $JS.API.STREAM.INFO.* and
-	// $JS.API.CONSUMER.LIST.*. Without it, the publisher only logs a warning.
+	// AllowUnroutable reports whether an event needs no listener. If its stream has interest retention
+	// and no consumer for its subject, the stream discards such an event, and it counts as published.
+	// Any other such event fails, and blocks its order key. The function is called concurrently.
+	AllowUnroutable func(sqloutbox.Event) bool
+	// RequireConsumer also fails an event if the publisher cannot read its stream's settings. That
+	// needs permission to publish to $JS.API.STREAM.INFO.* and $JS.API.CONSUMER.LIST.*. The option
+	// also needs $JS.API.STREAM.NAMES, with which it checks even a stream's first event in advance.
 	RequireConsumer bool
 	// Logger receives the warnings. The default is [slog.Default].
 	Logger *slog.Logger
@@ -30,6 +33,9 @@ type PublisherOptions struct {
 // event. The event's topic is the subject. Connect with nats.MaxReconnects(-1), or the connection
 // closes permanently during a long outage.
 //
+// A stream with interest retention confirms and discards an event that matches none of its consumers.
+// The publisher fails such an event, so that the relay retries it, if it may read the stream's settings.
+//
 // It sets no Nats-Msg-Id, because a stream would then drop an event with the same key on another
 // subject, and hide a conflict from the receiver.
 func NewPublisher(js jetstream.JetStream) sqloutbox.Publisher {
@@ -38,43 +44,46 @@ func NewPublisher(js jetstream.JetStream) sqloutbox.Publisher {
 
 // NewPublisherWithOptions is like [NewPublisher], but takes options.
 func NewPublisherWithOptions(js jetstream.JetStream, options PublisherOptions) sqloutbox.Publisher {
-	p := &publisher{js: js}
-	lookups := Config{JetStream: js}
-	if monitor := newDiscardMonitor(lookups, cmp.Or(options.Logger, slog.Default())); options.RequireConsumer {
-		p.guard = newInterestGuard(lookups, monitor)
-	} else {
-		p.monitor = monitor
-	}
+	guard := newInterestGuard(js, options.RequireConsumer, cmp.Or(options.Logger, slog.Default()))
+	p := &publisher{js: js, guard: guard, allowUnroutable: options.AllowUnroutable}
 	return func(ctx context.Context, e sqloutbox.Event) error {
 		return adapter.PublishError(p.publish(ctx, e), "kvnats: publish to subject %q", e.Topic)
 	}
 }
 
-// publisher has either a guard or a monitor.
 type publisher struct {
-	js      jetstream.JetStream
-	guard   *interestGuard
-	monitor *discardMonitor
+	js              jetstream.JetStream
+	guard           *interestGuard
+	allowUnroutable func(sqloutbox.Event) bool
 }
 
 func (p *publisher) publish(ctx context.Context, e sqloutbox.Event) error {
 	if err := CheckEvent(e); err != nil {
 		return err
 	}
-	if p.guard != nil {
-		if err := p.guard.check(ctx, e.Topic); err != nil {
-			return err
-		}
+	if p.allowUnroutable != nil && p.allowUnroutable(e) {
+		_, err := p.send(ctx, e)
+		return err
 	}
+	checked, err := p.guard.checkSubject(ctx, e.Topic)
+	if err != nil {
+		return err
+	}
+	ack, err := p.send(ctx, e)
+	if err != nil || ack == nil || ack.Stream == checked {
+		return err
+	}
+	// Only the confirmation has revealed the stream. If the check fails, the outbox keeps the event.
+	return p.guard.checkStream(ctx, ack.Stream, e.Topic)
+}
+
+func (p *publisher) send(ctx context.Context, e sqloutbox.Event) (*jetstream.PubAck, error) {
 	message := &nats.Msg{Subject: e.Topic, Data: e.Body, Header: nats.Header{}}
 	for name, value := range e.AllHeaders() {
 		message.Header.Set(name, value)
 	}
 	ack, err := p.js.PublishMsg(ctx, message)
-	if err == nil && p.monitor != nil && ack != nil {
-		p.monitor.note(ack.Stream, e.Topic)
-	}
-	return explainPublish(err)
+	return ack, explainPublish(err)
 }
 
 func explainPublish(err error) error {

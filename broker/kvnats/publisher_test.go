@@ -3,8 +3,7 @@ package kvnats
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"log/slog"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,13 +13,11 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/broker/internal/conformance"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/brokerserver"
-	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 func TestPublisher(t *testing.T) {
@@ -69,25 +66,53 @@ func requireStored(t *testing.T, stream jetstream.Stream, want int) {
 	require.EqualValues(t, want, info.State.Msgs)
 }
 
-func TestPublisherWarnsIfAStreamDiscardsEvents(t *testing.T) {
-	slow.Test(t)
+func eventOn(subject string) sqloutbox.Event { return sqloutbox.Event{Key: "k", Topic: subject} }
+
+func TestPublisherHoldsEventsThatAStreamDiscards(t *testing.T) {
 	t.Parallel()
-	js, log := brokerserver.StartNATS(t).Connect(t), new(conformance.LogBuffer)
+	js := brokerserver.StartNATS(t).Connect(t)
 	newQueue(t, js, "limits", defaults)
 	unread, filtered := newInterestStream(t, js, "unread"), newInterestStream(t, js, "orders", "orders.*.paid")
-	publish := NewPublisherWithOptions(js, PublisherOptions{Logger: log.Logger()})
-	for _, subject := range []string{"limits", "orders.1.paid", "orders.1.created", "unread.a"} {
-		for range 20 {
-			require.NoError(t, publish(t.Context(), sqloutbox.Event{Key: "k", Topic: subject}))
-		}
+	publish := NewPublisher(js)
+	for range 20 {
+		require.ErrorContains(t, publish(t.Context(), eventOn("unread.a")), "AllowUnroutable")
+		require.ErrorContains(t, publish(t.Context(), eventOn("orders.1.created")), "no consumer")
+		require.NoError(t, publish(t.Context(), eventOn("orders.1.paid")))
+		require.NoError(t, publish(t.Context(), eventOn("limits")))
 	}
-	requireStored(t, unread, 0)
 	requireStored(t, filtered, 20)
-	require.EventuallyWithT(t, func(t *assert.CollectT) {
-		assert.Contains(t, log.String(), "stream=unread subject=unread.a")
-		assert.Contains(t, log.String(), "stream=orders subject=orders.1.created")
-	}, waitTimeout, 10*time.Millisecond)
-	require.Equal(t, 2, strings.Count(log.String(), "RequireConsumer"), log.String())
+	info, err := unread.Info(t.Context())
+	require.NoError(t, err)
+	require.EqualValues(t, 1, info.State.LastSeq, "once the stream is known, the check precedes the event")
+
+	addConsumer(t, unread, "")
+	require.Eventually(t, func() bool { return publish(t.Context(), eventOn("unread.a")) == nil },
+		waitTimeout, 10*time.Millisecond)
+	requireStored(t, unread, 1)
+}
+
+func TestPublisherChecksTheStreamThatTookOverASubject(t *testing.T) {
+	t.Parallel()
+	js := brokerserver.StartNATS(t).Connect(t)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "old", Subjects: []string{"orders.>"}})
+	require.NoError(t, err)
+	publish := NewPublisher(js)
+	require.NoError(t, publish(t.Context(), eventOn("orders.paid")))
+	require.NoError(t, js.DeleteStream(t.Context(), "old"))
+	newInterestStream(t, js, "orders")
+	require.ErrorContains(t, publish(t.Context(), eventOn("orders.paid")), "no consumer")
+}
+
+func TestAllowUnroutableLetsAStreamDiscardEvents(t *testing.T) {
+	t.Parallel()
+	js := brokerserver.StartNATS(t).Connect(t)
+	newInterestStream(t, js, "orders")
+	isNotice := func(e sqloutbox.Event) bool { return e.Topic == "orders.viewed" }
+	for _, required := range []bool{false, true} {
+		publish := NewPublisherWithOptions(js, PublisherOptions{AllowUnroutable: isNotice, RequireConsumer: required})
+		require.NoError(t, publish(t.Context(), eventOn("orders.viewed")))
+		require.ErrorContains(t, publish(t.Context(), eventOn("orders.paid")), "no consumer")
+	}
 }
 
 func TestPublisherWarnsIfAStreamReplacesEvents(t *testing.T) {
@@ -106,31 +131,41 @@ func TestPublisherWarnsIfAStreamReplacesEvents(t *testing.T) {
 		waitTimeout, 10*time.Millisecond)
 }
 
-// failsOnce lets its first lookup of a stream time out.
+// failsOnce fails its first lookup of a stream.
 type failsOnce struct {
 	jetstream.JetStream
+	err    error
 	failed atomic.Bool
 }
 
 func (f *failsOnce) Stream(ctx context.Context, name string) (jetstream.Stream, error) {
 	if !f.failed.Swap(true) {
-		return nil, context.DeadlineExceeded
+		return nil, f.err
 	}
 	return f.JetStream.Stream(ctx, name)
 }
 
 func TestPublisherRepeatsAFailedCheck(t *testing.T) {
-	slow.Test(t)
+	t.Parallel()
+	js := brokerserver.StartNATS(t).Connect(t)
+	newInterestStream(t, js, "orders", "")
+	publish := NewPublisher(&failsOnce{JetStream: js, err: context.DeadlineExceeded})
+	require.ErrorContains(t, publish(t.Context(), eventOn("orders.paid")), "no response to the lookup")
+	require.Eventually(t, func() bool { return publish(t.Context(), eventOn("orders.paid")) == nil },
+		waitTimeout, 10*time.Millisecond)
+}
+
+// A stream in another account or domain confirms events, but the publisher's lookups do not reach it.
+func TestPublisherAcceptsAStreamThatItCannotFind(t *testing.T) {
 	t.Parallel()
 	js, log := brokerserver.StartNATS(t).Connect(t), new(conformance.LogBuffer)
-	newInterestStream(t, js, "unread")
-	publish := NewPublisherWithOptions(&failsOnce{JetStream: js}, PublisherOptions{Logger: log.Logger()})
-	require.NoError(t, publish(t.Context(), sqloutbox.Event{Key: "k", Topic: "unread.a"}))
-	require.Eventually(t, func() bool { return strings.Contains(log.String(), "cannot verify") },
-		waitTimeout, 10*time.Millisecond)
-	require.NotContains(t, log.String(), "permission")
-	require.Eventually(t, func() bool { return strings.Contains(log.String(), "subject=unread.a") },
-		waitTimeout, 10*time.Millisecond)
+	newInterestStream(t, js, "orders", "")
+	failures := []error{jetstream.ErrStreamNotFound, jetstream.ErrJetStreamNotEnabledForAccount, nats.ErrNoResponders}
+	for _, failure := range failures {
+		publish := NewPublisherWithOptions(&failsOnce{JetStream: js, err: failure}, PublisherOptions{Logger: log.Logger()})
+		require.NoError(t, publish(t.Context(), eventOn("orders.paid")))
+	}
+	require.Equal(t, len(failures), strings.Count(log.String(), "cannot verify"))
 }
 
 func TestRequireConsumerKeepsEvents(t *testing.T) {
@@ -152,32 +187,46 @@ func TestRequireConsumerKeepsEvents(t *testing.T) {
 	requireStored(t, stream, 2)
 }
 
-func TestOnlyRequireConsumerNeedsTheJetStreamAPI(t *testing.T) {
-	t.Parallel()
+// connectWithPermissions returns an administrator, and a relay that may publish only to the subjects.
+func connectWithPermissions(t *testing.T, subjects ...string) (admin, relay jetstream.JetStream) {
 	config := filepath.Join(t.TempDir(), "nats.conf")
-	require.NoError(t, os.WriteFile(config, []byte(`
+	require.NoError(t, os.WriteFile(config, fmt.Appendf(nil, `
 		no_auth_user: relay
 		authorization { users: [
-			{user: admin, password: admin}, {user: relay, password: relay, permissions: {publish: "orders.>"}}
-		] }`), 0o600))
+			{user: admin, password: admin}, {user: relay, password: relay, permissions: {publish: ["%s"]}}
+		] }`, strings.Join(subjects, `", "`)), 0o600))
 	server := brokerserver.StartNATS(t, "-c", config)
 	admin, err := brokerserver.DialNATS("nats://admin:admin@" + server.Addr)
 	require.NoError(t, err)
-	defer admin.Conn().Close()
-	stream, js := newInterestStream(t, admin, "orders", ""), server.Connect(t)
-	publish := NewPublisherWithOptions(js, PublisherOptions{Logger: slog.New(slog.DiscardHandler)})
-	event := sqloutbox.Event{Key: "k", Topic: "orders.paid"}
-	require.NoError(t, publish(t.Context(), event))
-	require.Eventually(t, func() bool { return errors.Is(js.Conn().LastError(), nats.ErrPermissionViolation) },
-		waitTimeout, time.Millisecond)
-	require.True(t, newDiscardMonitor(Config{JetStream: js}, nil).lookupDenied())
-	require.NoError(t, publish(t.Context(), event))
+	t.Cleanup(admin.Conn().Close)
+	return admin, server.Connect(t)
+}
 
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	err = NewPublisherWithOptions(js, PublisherOptions{RequireConsumer: true})(ctx, event)
-	require.ErrorContains(t, err, "$JS.API.STREAM.NAMES")
-	requireStored(t, stream, 2)
+func TestOnlyRequireConsumerNeedsTheJetStreamAPI(t *testing.T) {
+	t.Parallel()
+	for _, permitted := range [][]string{{"orders.>"}, {"orders.>", "$JS.API.STREAM.INFO.*"}} {
+		admin, js := connectWithPermissions(t, permitted...)
+		stream, log := newInterestStream(t, admin, "orders", ""), new(conformance.LogBuffer)
+		publish := NewPublisherWithOptions(js, PublisherOptions{Logger: log.Logger()})
+		for range 2 {
+			require.NoError(t, publish(t.Context(), eventOn("orders.paid")))
+		}
+		require.Equal(t, 1, strings.Count(log.String(), lookupPermissions), log.String())
+
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		err := NewPublisherWithOptions(js, PublisherOptions{RequireConsumer: true})(ctx, eventOn("orders.paid"))
+		cancel()
+		require.ErrorContains(t, err, "$JS.API.STREAM.NAMES")
+		requireStored(t, stream, 2)
+	}
+}
+
+func TestPublisherHoldsEventsWithoutPermissionToListStreams(t *testing.T) {
+	t.Parallel()
+	admin, js := connectWithPermissions(t, "orders.>", "$JS.API.STREAM.INFO.*", "$JS.API.CONSUMER.LIST.*")
+	newInterestStream(t, admin, "orders")
+	require.ErrorContains(t, NewPublisher(js)(t.Context(), eventOn("orders.paid")), "no consumer")
+	require.NoError(t, js.Conn().LastError())
 }
 
 func TestInterestMatchesFilters(t *testing.T) {

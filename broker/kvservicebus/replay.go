@@ -3,11 +3,13 @@ package kvservicebus
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/messaging/azservicebus"
@@ -23,7 +25,14 @@ const (
 	maxStall = maxLock + time.Minute
 	// maxHeldCalls limits the concurrent requests for skipped dead letters.
 	maxHeldCalls = 32
+	// partitionShift selects the top 16 bits of a sequence number, which identify its partition.
+	partitionShift = 48
+	// settleWait is how often a replay that will fail checks whether its last letters are settled.
+	settleWait = 100 * time.Millisecond
 )
+
+var errPartitioned = errors.New("the replay may be incomplete, because the entity is partitioned, and a listing " +
+	"can skip partitions; replay again until the entity's dead-letter count equals the number of skipped letters")
 
 // DeadLetters returns the source with which [consume.Replay] reads the entity's dead-letter queue.
 func (s *Source) DeadLetters() consume.Source { return &replaySource{config: s.config} }
@@ -36,6 +45,9 @@ type replaySource struct {
 	remaining map[int64]bool // by sequence number
 	lapsed    int            // skipped letters that lost their locks, and return ahead of the others
 
+	partitioned bool         // the listing may lack the letters of some partitions
+	unsettled   atomic.Int64 // letters that were delivered, and neither acknowledged nor released
+
 	mu   sync.Mutex
 	held map[*settler]bool
 }
@@ -45,6 +57,7 @@ func (s *replaySource) Open(ctx context.Context, run consume.SourceConfig) (err 
 	s.receiver, err = openReceiver(ctx, s.config, run, azservicebus.SubQueueDeadLetter,
 		func(r *receiver, ctx context.Context) (err error) {
 			s.remaining, err = r.list(ctx, 1)
+			s.partitioned = slices.ContainsFunc(slices.Collect(maps.Keys(s.remaining)), namesPartition)
 			return err
 		})
 	return adapter.OpenError("kvservicebus", err)
@@ -82,8 +95,27 @@ func (s *replaySource) Receive(ctx context.Context, limit int) ([]consume.Envelo
 			return envelopes, r.wrap("replay", err)
 		}
 	}
-	return nil, io.EOF
+	return nil, s.checkEnd(ctx)
 }
+
+// checkEnd returns [io.EOF] if the listing was complete. Otherwise it returns nil until the
+// delivered letters are settled, because an error would interrupt them.
+func (s *replaySource) checkEnd(ctx context.Context) error {
+	if !s.partitioned {
+		return io.EOF
+	}
+	if s.unsettled.Load() == 0 {
+		return s.receiver.wrap("replay", errPartitioned)
+	}
+	select {
+	case <-time.After(settleWait):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func namesPartition(sequenceNumber int64) bool { return sequenceNumber>>partitionShift != 0 }
 
 func (s *replaySource) poll(ctx context.Context, limit int) (envelopes []consume.Envelope, err error) {
 	// A letter whose renewal fails is received and held again.
@@ -98,6 +130,7 @@ func (s *replaySource) poll(ctx context.Context, limit int) (envelopes []consume
 			continue
 		}
 		delete(s.remaining, number)
+		s.unsettled.Add(1)
 		e := h.attach(s.config.restoredEnvelope(letter, s.receiver.run))
 		e.Settler = letterSettler{h, s}
 		envelopes = append(envelopes, e)
@@ -166,7 +199,13 @@ type letterSettler struct {
 	source *replaySource
 }
 
+func (l letterSettler) Ack(ctx context.Context) error {
+	defer l.source.unsettled.Add(-1)
+	return l.settler.Ack(ctx)
+}
+
 func (l letterSettler) Release(context.Context) error {
+	defer l.source.unsettled.Add(-1)
 	l.source.keep(l.settler)
 	return nil
 }

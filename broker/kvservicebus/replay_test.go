@@ -83,6 +83,23 @@ func TestReplayDeliversEachExistingLetterOnce(t *testing.T) {
 	require.Equal(t, "late", f.next(f.open(f.source().DeadLetters())).Message.Key, "Close unlocks the letters")
 }
 
+// A listing can skip a partition, so the replay applies what it has found, but does not succeed.
+func TestReplayOfAPartitionedEntityIsIncomplete(t *testing.T) {
+	f := newFixture(t, servicebusdriver.Entity{Partition: 51})
+	f.deadLetter(payment("applied"))
+	f.deadLetter(payment("skipped"))
+	replay := f.open(f.source().DeadLetters())
+	applied, skipped := f.next(replay), f.next(replay)
+	require.NoError(t, applied.Settler.Ack(f.ctx))
+	_, err := replay.Receive(f.ctx, 1)
+	require.NoError(t, err, "an error would interrupt the letter that is still being handled")
+	require.NoError(t, skipped.Settler.Release(f.ctx))
+	_, err = replay.Receive(f.ctx, 1)
+	require.ErrorContains(t, err, "the replay may be incomplete, because the entity is partitioned")
+	require.NoError(t, replay.Close(f.ctx))
+	f.requireCounts(0, 1)
+}
+
 func TestReplayWaitsForAnotherReader(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

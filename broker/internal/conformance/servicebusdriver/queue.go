@@ -27,6 +27,8 @@ type Entity struct {
 	MaxDeliveryCount   uint32
 	RequiresSession    bool
 	DuplicateDetection bool
+	// Partition becomes the top 16 bits of each sequence number, as in a partitioned entity.
+	Partition int64
 }
 
 type queue struct {
@@ -109,7 +111,7 @@ func (q *queue) add(m *amqp.Message) {
 	}
 	q.seen[id] = q.DuplicateDetection
 	q.last++
-	added := &stored{Message: *m, number: q.last, enqueued: time.Now()}
+	added := &stored{Message: *m, number: q.Partition<<48 | q.last, enqueued: time.Now()}
 	q.messages = append(q.messages, added)
 	if q.lacksSession(m) { // Only a queue refuses it. A topic has confirmed it before a subscription sees it.
 		q.deadLetter(added, map[string]any{"DeadLetterReason": "Session id is null."})

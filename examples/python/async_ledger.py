@@ -1,6 +1,8 @@
 """Applies a message once with asyncio and SQLAlchemy. See docs/sql/python.md."""
 
+import asyncio
 import json
+import logging
 import os
 
 import kvonce
@@ -11,9 +13,21 @@ engine = create_async_engine(os.environ["DATABASE_URL"])  # postgresql+asyncpg:/
 inbox = kvonce.SqlInbox("postgres", "debits")
 
 
+async def clean_up_hourly():
+    while True:
+        try:
+            async with engine.connect() as connection:
+                await inbox.cleanup_async(connection)  # deletes expired keys
+        except Exception:
+            logging.exception("cannot clean up the inbox")
+        await asyncio.sleep(3600)
+
+
 async def start():
+    """Return the cleanup's task. Keep it while the program runs, and then cancel it."""
     async with engine.connect() as connection:
         await inbox.create_schema_async(connection)
+    return asyncio.create_task(clean_up_hourly())
 
 
 async def receive(body):

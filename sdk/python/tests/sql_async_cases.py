@@ -173,6 +173,51 @@ async def test_a_cancellation_between_any_two_steps_is_safe():
         assert await inbox.once_async(connection, "earlier 1", lambda _: "again") == "again"
 
 
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg session"], indirect=True)
+async def test_a_commit_after_another_tasks_failed_statement_raises_an_error(transaction):
+    async def deliver():
+        async with transaction() as connection:
+            await inbox.once_async(connection, "k", effect(1))
+            await asyncio.gather(execute(connection, "SELECT 1 / 0"), return_exceptions=True)
+
+    with pytest.raises(kvonce.HandlerError, match="await every statement"):
+        await deliver()
+    assert committed() == ([], [])
+    async with transaction() as connection:  # The pool returns the same connection.
+        await inbox.once_async(connection, "k", effect(2))
+    assert committed() == ([b"k"], [2])
+
+
+async def test_a_transaction_block_reports_an_unawaited_statement_that_fails():
+    async def deliver():
+        async with connection.transaction():
+            await inbox.once_async(connection, "unawaited", lambda _: None)
+            await add_event(connection)
+            strays.append(asyncio.create_task(connection.execute("SELECT 1 / 0")))
+            await asyncio.sleep(0)  # The statement takes the connection before the commit does.
+
+    strays = []
+    async with await psycopg.AsyncConnection.connect() as connection:
+        await inbox.create_schema_async(connection)
+        await outbox.create_schema_async(connection)
+        with pytest.raises(kvonce.HandlerError, match="await every statement"):
+            await deliver()
+        assert isinstance(strays[0].exception(), psycopg.errors.DivisionByZero)
+
+
+async def test_a_commit_succeeds_after_an_error_that_a_savepoint_has_undone():
+    async with await psycopg.AsyncConnection.connect() as connection:
+        await inbox.create_schema_async(connection)
+        async with connection.transaction():
+            await inbox.once_async(connection, "recovered", lambda _: "first")
+            with pytest.raises(psycopg.errors.DivisionByZero):
+                async with connection.transaction():
+                    await connection.execute("SELECT 1 / 0")
+            with pytest.raises(psycopg.ProgrammingError, match="forbidden"):
+                await connection.commit()
+        assert await inbox.once_async(connection, "recovered", lambda _: "second") == "first"
+
+
 def add_event(connection):
     return outbox.add_async(connection, key="k", topic="t", body=b"\xff")
 
@@ -239,6 +284,18 @@ async def test_unsupported_drivers_are_named():
                 await inbox.check_async(connection)
 
 
+def watch_cleanup(monkeypatch, recipes_inbox):
+    """Return an event that is set after the recipe's first cleanup."""
+
+    async def cleanup_async(connection):
+        await kvonce.SqlInbox.cleanup_async(recipes_inbox, connection)
+        has_cleaned.set()
+
+    has_cleaned = asyncio.Event()
+    monkeypatch.setattr(recipes_inbox, "cleanup_async", cleanup_async)
+    return has_cleaned
+
+
 async def test_the_recipe(monkeypatch, caplog):
     monkeypatch.setenv("DATABASE_URL", "postgresql+asyncpg://")
     column("CREATE DATABASE recipe")  # TypeScript's recipes use the same table at the same time.
@@ -246,7 +303,9 @@ async def test_the_recipe(monkeypatch, caplog):
     import async_ledger
 
     column("CREATE TABLE debits (payment text, cents integer)")
-    await async_ledger.start()
+    has_cleaned = watch_cleanup(monkeypatch, async_ledger.inbox)
+    cleaner = await async_ledger.start()
+    await asyncio.wait_for(has_cleaned.wait(), 60)
     await asyncio.gather(*(async_ledger.receive(b'{"id": "1", "cents": 5}') for _ in range(3)))
     commits = []
     sqlalchemy.event.listen(async_ledger.engine.sync_engine, "commit", commits.append)
@@ -264,6 +323,7 @@ async def test_the_recipe(monkeypatch, caplog):
     scoped = async_scoped_session(async_sessionmaker(async_ledger.engine), asyncio.current_task)
     assert await async_ledger.inbox.once_async(scoped, "2", lambda session: session is scoped)
     await scoped.remove()
+    cleaner.cancel()
     await async_ledger.engine.dispose()
     assert column("SELECT cents FROM debits") == [5]
 
@@ -281,7 +341,9 @@ async def test_the_fastapi_recipe(monkeypatch):
     column("CREATE TABLE payments (id text); CREATE TABLE wallet (cents integer CHECK (cents >= 0))")
     column("INSERT INTO wallet VALUES (0)")
     client = httpx.AsyncClient(transport=httpx.ASGITransport(api.app), base_url="http://test")
+    has_cleaned = watch_cleanup(monkeypatch, api.inbox)
     async with api.app.router.lifespan_context(api.app), client:
+        await asyncio.wait_for(has_cleaned.wait(), 60)
         assert await post("refund", -5) == (409, {"detail": "insufficient funds"})
         assert await asyncio.gather(*(post("credit", 7) for _ in range(4))) == [(200, {"balance": 7})] * 4
         assert await post("refund", -5) == (200, {"balance": 2})

@@ -973,6 +973,16 @@ def migrated():
 
 
 @pytest.mark.usefixtures("migrated")
+def test_the_django_command_deletes_expired_keys():
+    connection = connections["default"]
+    with transaction.atomic():
+        kvonce.SqlInbox("postgres", "stripe").once(connection, "to expire", lambda _: None)
+        execute(connection, "UPDATE kvonce_inbox_messages SET expires_at = 0 WHERE message_key = 'to expire'")
+    call_command("clean_inbox")
+    assert execute(connection, "SELECT 1 FROM kvonce_inbox_messages WHERE message_key = 'to expire'") == []
+
+
+@pytest.mark.usefixtures("migrated")
 def test_the_django_test_case_forgets_the_keys_of_earlier_tests():
     from payments.models import Account, Payment
     from payments.testing import InboxTestCase

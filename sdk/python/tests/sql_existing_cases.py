@@ -6,6 +6,9 @@ They run beside sql_cases.py, as test_sql, and each has its own tables.
 import asyncio
 import contextlib
 import functools
+import importlib
+import itertools
+import re
 import subprocess
 import sys
 import threading
@@ -15,13 +18,13 @@ import kvonce
 import pytest
 import sqlalchemy
 from sqlalchemy import orm
+from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 from test_sql import DRIVERS, ENGINES, Database, add_effect, concurrently, throw
 
 UNDONE_COMMIT = "after its handler called commit()"
-SECOND_SESSION = "another session"
+SECOND_SESSION = "another session or connection.*create_savepoint.*second engine"
 LOST_WRITE = "undid a write of another session"
-COMMIT_HOOK = "has commit hooks"
 MESSAGE = kvonce.BrokerMessage(b"{}")
 
 every_driver = pytest.mark.parametrize("db", ENGINES, indirect=True)
@@ -46,7 +49,8 @@ def add(db):
 
 @pytest.fixture
 def engine(db):
-    engine = sqlalchemy.create_engine(ENGINES[db.driver], creator=lambda: DRIVERS[db.driver][1](False))
+    connect = functools.partial(DRIVERS[db.driver][1], False)
+    engine = sqlalchemy.create_engine(ENGINES[db.driver], creator=connect, poolclass=sqlalchemy.QueuePool)
     yield engine
     engine.dispose()
 
@@ -311,7 +315,7 @@ def test_an_async_error_after_a_rollback_reaches_the_caller(db, async_engine, ad
 
 @every_driver
 @pytest.mark.parametrize("caller", ["once", "consumer"])
-def test_sessions_in_savepoints_can_roll_back_and_retry(db, engine, add, caplog, caller):
+def test_sessions_in_savepoints_can_roll_back_and_retry(db, engine, add, caller):
     def unit_of_work(connection, *_):
         with orm.sessionmaker(engine)(bind=connection, join_transaction_mode="create_savepoint") as session:
             add(1)(session)
@@ -332,7 +336,6 @@ def test_sessions_in_savepoints_can_roll_back_and_retry(db, engine, add, caplog,
             with engine.begin() as connection:
                 db.inbox.once(connection, "k", unit_of_work)
     assert (states(db), db.effects()) == (["done"], [1, 2])
-    assert SECOND_SESSION not in caplog.text
 
 
 @every_driver
@@ -379,7 +382,7 @@ def test_an_idle_session_does_not_hide_the_error_of_a_lost_connection(db, engine
 
 
 @every_async_driver
-def test_async_sessions_in_savepoints_can_roll_back_and_retry(db, async_engine, add, caplog):
+def test_async_sessions_in_savepoints_can_roll_back_and_retry(db, async_engine, add):
     async def unit_of_work(connection, *_):
         async with AsyncSession(connection, join_transaction_mode="create_savepoint") as session:
             add(1)(session)
@@ -395,7 +398,6 @@ def test_async_sessions_in_savepoints_can_roll_back_and_retry(db, async_engine, 
         return await consumer(db, async_engine.connect, unit_of_work).attempt_async(MESSAGE)
 
     assert (asyncio.run(main()).status, db.effects()) == ("applied", [2])
-    assert SECOND_SESSION not in caplog.text
 
 
 def savepoint_sessions(connection):
@@ -494,30 +496,78 @@ def write_separately(bind, write):
         write(session)
 
 
-@pytest.mark.parametrize("kind", ["session", "connection", "consumer", "engine with options"])
-def test_a_second_session_causes_one_warning(db, engine, add, caplog, kind):
-    def write_twice(*_):
-        bind = engine.execution_options(logging_token="other") if kind == "engine with options" else engine
-        for n in (1, 2):
-            write_separately(bind, add(n))
-
-    if kind == "consumer":
-        consumer(db, orm.sessionmaker(engine), write_twice).attempt(MESSAGE)
-    else:
-        with engine.begin() if kind == "connection" else orm.sessionmaker(engine).begin() as owner:
-            db.inbox.once(owner, "k", write_twice)
-    [warning] = [message for message in caplog.messages if SECOND_SESSION in message]
-    assert "create_savepoint" in warning
-    assert (states(db), db.effects()) == (["done"], [1, 2])
+def call(db, engine, caller, fn, sessions=None):
+    """Deliver the message "k" to fn in the given way, and raise its failure."""
+    sessions = sessions or orm.sessionmaker(engine)
+    if caller == "consumer":
+        decision = consumer(db, sessions, lambda session, _: fn(session)).attempt(MESSAGE)
+        if decision.error:
+            raise decision.error
+        return
+    with engine.begin() if caller == "connection" else sessions.begin() as owner:
+        db.inbox.once(owner, "k", fn)
 
 
-def test_sessions_that_repeat_no_write_cause_no_warning(db, engine, add, caplog):
+@every_driver
+def test_a_write_on_another_connection_fails_the_attempt(db, engine, add):
+    def execute(statement, *parameters, **options):
+        with engine.execution_options(**options).begin() as connection:
+            connection.execute(statement, *parameters)
+
+    def ignore_the_error(_):
+        with contextlib.suppress(Exception):
+            execute(insert(db, 1))
+
+    def replace_the_error(_):
+        ignore_the_error(_)
+        raise BusinessError
+
+    table = sqlalchemy.table(f"{db.prefix}_effects", sqlalchemy.column("n"))
+    mistakes = [
+        lambda _: write_separately(engine, add(1)),
+        lambda _: execute(table.update().values(n=2)),
+        lambda _: execute(table.insert(), [{"n": 1}, {"n": 2}]),
+        lambda _: execute(insert(db, 1), no_parameters=True),
+        ignore_the_error,
+        replace_the_error,
+    ]
+    for mistake, caller in zip(mistakes, itertools.cycle(["session", "connection", "consumer"])):
+        with pytest.raises(kvonce.HandlerError, match=SECOND_SESSION) as caught:
+            call(db, engine, caller, mistake)
+        assert caught.value.outcome == "not_applied"
+    assert (states(db), db.effects()) == ([], [])
+
+
+def test_a_nested_call_on_another_engine_does_not_hide_a_second_session(db, engine, add):
+    def outer(_):
+        with other_engine.begin() as connection, contextlib.suppress(kvonce.HandlerError):
+            db.inbox.once(connection, "inner", lambda _: write_separately(engine, add(1)))
+
     other_engine = sqlalchemy.create_engine(ENGINES[db.driver], poolclass=sqlalchemy.NullPool)
+    with pytest.raises(kvonce.HandlerError, match=SECOND_SESSION):
+        call(db, engine, "session", outer)
+    assert (states(db), db.effects()) == ([], [])
+
+
+@every_driver
+def test_a_read_on_another_connection_is_accepted(db, engine, add):
+    def apply(session):
+        with engine.connect() as reader:
+            reader.exec_driver_sql(f"/* UPDATE */ SELECT '; DELETE FROM t' FROM {db.prefix}_effects").all()
+        return add(1)(session)
+
+    call(db, engine, "session", apply)
+    assert (states(db), db.effects()) == (["done"], [1])
+
+
+@pytest.mark.parametrize("db", ["psycopg", "pymysql"], indirect=True)  # SQLite has one writer at a time.
+def test_writes_that_a_redelivery_cannot_repeat_or_that_use_a_second_engine_are_accepted(db, engine, add):
+    connect = functools.partial(DRIVERS[db.driver][1], False)
+    other_engine = sqlalchemy.create_engine(ENGINES[db.driver], creator=connect, poolclass=sqlalchemy.NullPool)
 
     def apply(session):
         add(1)(session)
         session.flush()
-        write_separately(engine, lambda reader: reader.execute(sqlalchemy.text("SELECT 1")))
         write_separately(session.connection(), add(2))
         write_separately(other_engine, add(3))
         write_separately(engine, lambda other: db.inbox.once(other, "with its own key", add(4)))
@@ -529,21 +579,24 @@ def test_sessions_that_repeat_no_write_cause_no_warning(db, engine, add, caplog)
         write_separately(engine, add(5))
 
     is_running = threading.Event()
+    write_separately(engine, db.inbox.check)  # On MySQL, the first call's check would lock the tables' gaps.
     with ThreadPoolExecutor(1) as pool, orm.sessionmaker(engine).begin() as session:
         other_request = pool.submit(serve_other_request)
         db.inbox.once(session, "k", apply)
         write_separately(engine, add(6))
     assert db.effects() == [1, 2, 3, 4, 5, 6]
-    assert SECOND_SESSION not in caplog.text
 
 
 @every_async_driver
-def test_only_the_running_functions_async_sessions_cause_a_warning(db, async_engine, add, caplog):
+def test_only_the_running_functions_async_sessions_are_refused(db, async_engine, add):
     async def write(n, after=None):
         if after:
             await after.wait()
         async with AsyncSession(async_engine) as session, session.begin():
             add(n)(session)
+
+    async def write_in_child_task(*_):
+        await asyncio.gather(write(3), return_exceptions=True)
 
     async def main():
         is_running, has_returned = asyncio.Event(), asyncio.Event()
@@ -558,11 +611,13 @@ def test_only_the_running_functions_async_sessions_cause_a_warning(db, async_eng
             await db.inbox.once_async(session, "correct", apply)
             has_returned.set()
             await tasks[1]
-            assert SECOND_SESSION not in caplog.text
-            await db.inbox.once_async(session, "mistake", lambda _: write(3))
+            for mistake in (lambda _: write(3), write_in_child_task):
+                with pytest.raises(kvonce.HandlerError, match=SECOND_SESSION):
+                    await db.inbox.once_async(session, "mistake", mistake)
+        return await consumer(db, async_sessionmaker(async_engine), write_in_child_task).attempt_async(MESSAGE)
 
-    asyncio.run(asyncio.wait_for(main(), 60))
-    assert (caplog.text.count(SECOND_SESSION), db.effects()) == (1, [1, 2, 3])
+    decision = asyncio.run(asyncio.wait_for(main(), 60))
+    assert (decision.status, states(db), db.effects()) == ("failed", ["done"], [1, 2])
 
 
 @pytest.fixture
@@ -591,17 +646,28 @@ def test_the_first_recipe(wallets):
     assert balance(wallets) == 5
 
 
-def test_the_unit_of_work_recipe_retries_after_an_optimistic_lock_fails(wallets, caplog):
+@pytest.mark.parametrize("recipe", ["receiver", "ledger"])
+def test_a_recipe_deletes_expired_keys(wallets, recipe):
+    module = importlib.import_module(recipe)
+    with module.engine.begin() as connection:
+        module.inbox.once(connection, "expired", lambda _: None)
+        connection.exec_driver_sql("UPDATE kvonce_inbox_messages SET expires_at = 0 WHERE message_key = 'expired'")
+    module.clean_up()
+    with module.engine.begin() as connection:
+        assert module.inbox.once(connection, "expired", lambda _: "again") == "again"
+    module.engine.dispose()
+
+
+def test_the_unit_of_work_recipe_retries_after_an_optimistic_lock_fails(wallets):
     from unit_of_work import receive
 
     def credit_concurrently(*_):
-        with wallets.engine.begin() as connection:
-            connection.exec_driver_sql("UPDATE wallets SET cents = cents + 100, version = version + 1")
+        with DRIVERS["psycopg"][1](True) as connection:
+            connection.execute("UPDATE wallets SET cents = cents + 100, version = version + 1")
 
     sqlalchemy.event.listen(wallets.SessionLocal, "before_flush", credit_concurrently, once=True)
     concurrently(receive, [{"id": f"retried-{n % 3}", "wallet": 1, "cents": 5} for n in range(6)])
     assert balance(wallets) == 115
-    assert SECOND_SESSION not in caplog.text
 
 
 def test_the_unit_of_work_recipe_has_a_complete_factory(wallets, monkeypatch):
@@ -643,9 +709,10 @@ with sessions.begin() as session:
 """
 
 
-def test_an_inbox_that_precedes_the_import_of_sqlalchemy_warns_too(db):
+def test_an_inbox_that_precedes_the_import_of_sqlalchemy_refuses_a_second_session_too(db):
     command = [sys.executable, "-c", LATE_IMPORT, db.prefix]
-    assert SECOND_SESSION in subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stderr
+    assert re.search(SECOND_SESSION, subprocess.run(command, capture_output=True, text=True, timeout=120).stderr)
+    assert db.effects() == []
 
 
 @pytest.mark.parametrize("mode", ["conditional_savepoint", "create_savepoint"])
@@ -728,7 +795,7 @@ def test_a_reader_that_undoes_an_atomic_increment_fails_the_attempt(db, wallets)
         db.inbox.once(connection, "k", overlap)
 
 
-def test_an_undone_write_that_a_retry_repeats_causes_only_a_warning(db, engine, add, caplog):
+def test_an_undone_write_fails_the_attempt_even_if_a_retry_repeats_it(db, engine, add):
     def retry_everything(connection):
         sessions = savepoint_sessions(connection)
         for end_attempt in (orm.Session.rollback, orm.Session.commit):
@@ -738,10 +805,9 @@ def test_an_undone_write_that_a_retry_repeats_causes_only_a_warning(db, engine, 
                     add(1)(helper)
                 end_attempt(outer)
 
-    with engine.begin() as connection:
+    with engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
         db.inbox.once(connection, "k", retry_everything)
-    assert (states(db), db.effects()) == (["done"], [1])
-    assert caplog.text.count(LOST_WRITE) == 1
+    assert (states(db), db.effects()) == ([], [])
 
 
 def undo_a_write(sessions, write):
@@ -751,52 +817,104 @@ def undo_a_write(sessions, write):
             write(writer)
 
 
-def test_each_message_with_a_possibly_lost_write_is_logged(db, engine, add, caplog):
-    def undo_one_and_add_another(n, connection):
-        sessions = savepoint_sessions(connection)
-        undo_a_write(sessions, add(-n))
-        with sessions.begin() as session:
-            add(n)(session)
-
-    for n in (1, 2):
-        with engine.begin() as connection:
-            db.inbox.once(connection, f"key-{n}", functools.partial(undo_one_and_add_another, n))
-    first, second = [message for message in caplog.messages if LOST_WRITE in message]
-    assert "'key-1'" in first
-    assert "'key-2'" in second
-
-
-def test_a_discarded_repeat_does_not_excuse_an_undone_write(db, engine, add):
+@every_driver
+@pytest.mark.parametrize("kind", ["statement", "session's connection", "event", "nested call", "connection"])
+def test_a_reader_that_undoes_a_write_without_a_flush_fails_the_attempt(db, engine, kind):
     def overlap(connection):
-        sessions = savepoint_sessions(connection)
-        undo_a_write(sessions, add(1))
-        with sessions() as session:
-            add(1)(session)
-            session.flush()
+        writes = {
+            "statement": lambda writer: writer.execute(insert(db, 1)),
+            "session's connection": lambda writer: writer.connection().execute(insert(db, 1)),
+            "event": lambda writer: outbox.add(writer, key="e", topic="t"),
+            "nested call": lambda writer: db.inbox.once(writer, "inner", lambda _: None),
+            "connection": lambda _: connection.execute(insert(db, 1)),
+        }
+        undo_a_write(savepoint_sessions(connection), writes[kind])
 
+    outbox = kvonce.SqlOutbox(db.dialect, "events", table_prefix=f"{db.prefix}_out")
+    if kind == "event":
+        write_separately(engine, outbox.create_schema)
     with engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
         db.inbox.once(connection, "k", overlap)
     assert (states(db), db.effects()) == ([], [])
 
 
-def test_a_repeat_of_one_model_does_not_excuse_another_undone_write(db, wallets, add):
-    def credit_and_log(session):
-        session.get_one(wallets.Wallet, 1).cents += 5
-        add(1)(session)
-
+@every_driver
+def test_a_sessions_nested_rollback_that_undoes_another_sessions_write_fails_the_attempt(db, engine):
     def overlap(connection):
         sessions = savepoint_sessions(connection)
-        undo_a_write(sessions, credit_and_log)
-        with sessions.begin() as session:
-            add(2)(session)
+        with sessions.begin() as session, session.begin_nested() as savepoint:
+            session.execute(sqlalchemy.select(1))
+            with sessions.begin() as writer:
+                writer.execute(insert(db, 1))
+            savepoint.rollback()
 
-    with wallets.engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
-        db.inbox.once(connection, "k", overlap)
+    with pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
+        call(db, engine, "connection", overlap)
+
+
+@every_driver
+def test_a_session_may_undo_its_own_statements_and_retry(db, engine):
+    def write_in_savepoint(session):
+        with session.begin_nested():
+            session.execute(insert(db, 1))
+
+    def write_twice_on_connection(session):
+        connection = session.connection()
+        connection.execute(insert(db, 1))
+        connection.execute(insert(db, 2))
+
+    def read_and_write_on_connection(session):
+        session.execute(sqlalchemy.select(1))
+        session.connection().execute(insert(db, 1))
+
+    def write_in_nested_call(session):
+        db.inbox.once(session, "inner", lambda inner: inner.execute(insert(db, 1)).rowcount)
+
+    def retry(connection):
+        sessions = savepoint_sessions(connection)
+        writes = [write_in_savepoint, write_twice_on_connection, read_and_write_on_connection, write_in_nested_call]
+        for write, undo in itertools.product(writes, [orm.Session.rollback, orm.Session.close]):
+            with sessions() as session:
+                write(session)
+                undo(session)
+        with sessions.begin() as session:
+            session.execute(insert(db, 3))
+        connection.execute(insert(db, 4))
+
+    call(db, engine, "connection", retry)
+    assert (states(db), db.effects()) == (["done"], [3, 4])
+
+
+@every_async_driver
+def test_an_async_session_may_undo_only_its_own_statements(db, async_engine):
+    async def retry(connection):
+        async with AsyncSession(connection, join_transaction_mode="create_savepoint") as session:
+            await session.execute(insert(db, 1))
+            await (await session.connection()).execute(insert(db, 2))
+            await session.rollback()
+            await session.execute(insert(db, 3))
+            await session.commit()
+
+    async def overlap(connection):
+        sessions = async_sessionmaker(connection, join_transaction_mode="create_savepoint")
+        async with sessions() as reader:
+            await reader.execute(sqlalchemy.select(1))
+            async with sessions.begin() as writer:
+                await writer.execute(insert(db, 4))
+
+    async def main():
+        async with async_engine.begin() as connection:
+            await db.inbox.once_async(connection, "correct", retry)
+            with pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
+                await db.inbox.once_async(connection, "mistake", overlap)
+
+    asyncio.run(main())
+    assert (states(db), db.effects()) == (["done"], [3])
 
 
 @pytest.mark.parametrize("mode", ["conditional_savepoint", "create_savepoint"])
 @pytest.mark.parametrize("history_mode", ["conditional_savepoint", "rollback_only"])
-def test_a_session_may_undo_what_its_flush_listener_wrote(db, engine, add, caplog, mode, history_mode):
+def test_a_session_may_undo_what_its_flush_listener_wrote(db, engine, add, mode, history_mode):
     def write_history(session, _):
         with orm.Session(session.connection(), join_transaction_mode=history_mode) as history:
             add(2)(history)
@@ -812,21 +930,19 @@ def test_a_session_may_undo_what_its_flush_listener_wrote(db, engine, add, caplo
     with engine.begin() as connection:
         db.inbox.once(connection, "k", reject)
     assert (states(db), db.effects()) == (["done"], [])
-    assert LOST_WRITE not in caplog.text
 
 
 @pytest.mark.parametrize("get_bind", [orm.Session.connection, orm.Session.get_bind])
-def test_an_undone_write_of_a_helper_causes_a_warning(db, engine, add, caplog, get_bind):
+def test_an_undone_write_of_a_helper_fails_the_attempt(db, engine, add, get_bind):
     def reject(connection):
         with savepoint_sessions(connection)() as session:
             session.execute(sqlalchemy.text("SELECT 1"))
             write_separately(get_bind(session), add(1))
             session.rollback()
 
-    with engine.begin() as connection:
+    with engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
         db.inbox.once(connection, "k", reject)
-    assert (states(db), db.effects()) == (["done"], [])
-    assert caplog.text.count(LOST_WRITE) == 1
+    assert (states(db), db.effects()) == ([], [])
 
 
 def commit_a_sessions_connection(db, end_session, connection, *_):
@@ -850,46 +966,155 @@ def test_a_session_may_commit_after_its_connection(db, engine):
     assert (states(db), db.effects()) == (["done"], [1])
 
 
-class SessionWithOwnCommit(orm.Session):
-    def commit(self):
-        super().commit()
+def hooked_sessions(db, add, bind=None):
+    """Return a factory whose sessions audit each new effect n as -n, and the effects that each job has found."""
+
+    def audit(session):
+        for effect in list(session.new):
+            add(-effect.n)(session)
+
+    jobs = []
+    sessions = orm.sessionmaker(bind)
+    sqlalchemy.event.listen(sessions, "before_commit", audit)
+    sqlalchemy.event.listen(sessions, "after_commit", lambda _: jobs.append(db.effects()))
+    return sessions, jobs
 
 
-@pytest.mark.parametrize("hook", ["before_commit", "after_commit", "override"])
-@pytest.mark.parametrize("caller", ["once", "consumer"])
-def test_a_sessions_commit_hook_causes_one_warning(db, engine, add, caplog, hook, caller):
-    if hook == "override":
-        sessions = orm.sessionmaker(engine, class_=SessionWithOwnCommit)
-    else:
-        sessions = orm.sessionmaker(engine)
-        sqlalchemy.event.listen(sessions, hook, lambda _: None)
+@every_driver
+@pytest.mark.parametrize("caller", ["session", "consumer"])
+@pytest.mark.parametrize("commits", [False, True])
+def test_commit_listeners_see_the_real_commit(db, engine, add, caller, commits):
+    def apply(session):
+        add(1)(session)
+        if commits:
+            session.commit()
 
-    if caller == "consumer":
-        consumer(db, sessions, lambda session, _: add(1)(session)).attempt(MESSAGE)
-    else:
-        for n in (1, 2):
-            with sessions.begin() as session:
-                db.inbox.once(session, f"k{n}", add(n))
-    assert caplog.text.count(COMMIT_HOOK) == 1
-    assert set(states(db)) == {"done"}
+    sessions, jobs = hooked_sessions(db, add, engine)
+    for _ in range(2):
+        call(db, engine, caller, apply, sessions)
+    assert (states(db), jobs) == (["done"], [[-1, 1], [-1, 1]])
 
 
 @every_async_driver
-def test_the_inboxs_own_listeners_cause_no_warning_about_commit_hooks(db, async_engine, add, caplog):
-    async def apply(session):
+def test_async_commit_listeners_see_the_real_commit(db, async_engine, add):
+    async def commit(session):
         add(1)(session)
         await session.commit()
 
+    async def handler(session, _):
+        add(2)(session)
+
     async def main():
-        async with AsyncSession(async_engine) as session:
-            await db.inbox.once_async(session, "k", apply)
+        async with sessions() as session:
+            await db.inbox.once_async(session, "first", commit)
+        await consumer(db, sessions, handler).attempt_async(MESSAGE)
 
+    blocking_sessions, jobs = hooked_sessions(db, add)
+    sessions = async_sessionmaker(async_engine, sync_session_class=blocking_sessions.class_)
     asyncio.run(main())
-    assert db.effects() == [1]
-    assert COMMIT_HOOK not in caplog.text
+    assert jobs[:2] == [[-1, 1], [-2, -1, 1, 2]]
 
 
-def test_the_unit_of_work_recipe_shows_new_objects_to_a_before_commit_listener(db, engine, add, caplog):
+@pytest.mark.parametrize("kind", ["session", "session's connection"])
+def test_commit_listeners_see_each_message_of_a_batch(db, engine, add, kind):
+    sessions, jobs = hooked_sessions(db, add, engine)
+    with sessions.begin() as session:
+        owner = session if kind == "session" else session.connection()
+        for key, n in [("a", 1), ("a", 9), ("b", 2)]:
+            db.inbox.once(owner, key, lambda _, n=n: add(n)(session))
+    assert jobs == [[-2, -1, 1, 2]]
+
+
+def test_the_objects_of_a_bound_session_with_listeners_commit_with_its_connection(db, engine, add):
+    with engine.begin() as connection:
+        sessions, _ = hooked_sessions(db, add, connection)
+        db.inbox.once(sessions(), "k", add(1))
+    assert db.effects() == [-1, 1]
+
+
+def test_a_listener_that_understands_savepoints_keeps_working(db, engine, add):
+    def start_job(session):
+        if not session.in_nested_transaction():
+            jobs.append(db.effects())
+
+    def apply(session):
+        with session.begin_nested():
+            add(1)(session)
+        session.commit()
+
+    jobs = []
+    sessions = orm.sessionmaker(engine)
+    sqlalchemy.event.listen(sessions, "after_commit", start_job)
+    with sessions.begin() as session:
+        db.inbox.once(session, "first", apply)
+        with pytest.raises(BusinessError), session.begin_nested():  # This savepoint protects the first message.
+            db.inbox.once(session, "second", lambda _: add(2)(session) and throw(BusinessError()))
+    assert jobs == [[1]]
+
+
+@every_driver
+def test_a_failure_in_a_session_with_listeners_reaches_the_caller(db, engine, add):
+    def fail_to_flush(session):
+        add(9)(session)
+        session.flush()
+
+    db.execute("INSERT INTO {}_effects VALUES (9)")
+    sessions, _ = hooked_sessions(db, add, engine)
+    failures = {BusinessError: lambda s: add(1)(s) and throw(BusinessError()), IntegrityError: fail_to_flush}
+    with sessions() as session:
+        for error, fail in failures.items():
+            with pytest.raises(error):
+                db.inbox.once(session, "k", fail)
+            session.commit()
+    with pytest.raises(IntegrityError):  # Only the consumer's commit flushes.
+        call(db, engine, "consumer", add(9), sessions)
+    assert (states(db), db.effects()) == ([], [9])
+
+
+@every_driver
+def test_a_session_with_listeners_reports_that_a_failure_undoes_earlier_messages(db, engine, add):
+    sessions, jobs = hooked_sessions(db, add, engine)
+    with sessions() as session:
+        db.inbox.once(session, "earlier", add(1))
+        with pytest.raises(BusinessError):
+            db.inbox.once(session, "k", lambda s: add(2)(s) and throw(BusinessError()))
+        with pytest.raises(kvonce.InvalidArgumentError, match="its own transaction"):
+            session.commit()
+        session.rollback()
+
+        db.inbox.once(session, "earlier", add(1))
+        with pytest.raises(kvonce.HandlerError, match="rolled back the whole transaction"):
+            db.inbox.once(session, "k", lambda s: add(object())(s) and s.flush())
+        session.rollback()
+
+        db.inbox.once(session, "k", add(3))
+        session.commit()
+    assert (states(db), jobs) == (["done"], [[-3, 3]])
+
+
+@pytest.mark.parametrize("caller", ["session", "consumer"])
+def test_an_overridden_commit_sees_the_objects_or_fails_the_attempt(db, engine, add, caller):
+    class AuditedSession(orm.Session):
+        def commit(self):
+            if self.new:
+                add(2)(self)
+            super().commit()
+
+    def commit(session):
+        add(1)(session)
+        with contextlib.suppress(kvonce.HandlerError):
+            session.commit()
+
+    sessions = orm.sessionmaker(engine, class_=AuditedSession)
+    with pytest.raises(kvonce.HandlerError, match=r"overrides it.*flush\(\)"):
+        call(db, engine, caller, commit, sessions)
+    with sessions() as session:
+        db.inbox.once(session, "k", add(1))
+        session.commit()
+    assert (states(db), db.effects()) == (["done"], [1, 2])
+
+
+def test_the_unit_of_work_recipe_shows_new_objects_to_a_before_commit_listener(db, engine, add):
     def audit(session):
         if session.new:
             add(2)(session)
@@ -903,7 +1128,6 @@ def test_the_unit_of_work_recipe_shows_new_objects_to_a_before_commit_listener(d
     with engine.begin() as connection:
         db.inbox.once(connection, "k", apply)
     assert db.effects() == [1, 2]
-    assert COMMIT_HOOK not in caplog.text
 
 
 @pytest.mark.parametrize("recipe", ["receiver", "ledger"])
@@ -913,7 +1137,7 @@ def test_importing_a_recipe_leaves_no_connection_for_forked_workers(wallets, rec
     assert subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout == "0\n"
 
 
-def test_the_recipe_for_an_imported_factory_joins_only_the_running_call(db, wallets, caplog):
+def test_the_recipe_for_an_imported_factory_joins_only_the_running_call(db, wallets):
     import joining
 
     def receive(key, error=None):
@@ -933,7 +1157,6 @@ def test_the_recipe_for_an_imported_factory_joins_only_the_running_call(db, wall
 
     concurrently(receive, [f"k{n % 3}" for n in range(6)])
     assert balance(wallets) == 15
-    assert SECOND_SESSION not in caplog.text
 
 
 def test_a_passed_sessions_uncommitted_change_commits_with_the_key(db, engine, add):
@@ -956,23 +1179,7 @@ def test_closing_a_bound_session_without_a_commit_names_the_remedy(db, engine, m
     assert states(db) == []
 
 
-def test_an_update_of_another_row_does_not_excuse_an_undone_one(db, wallets):
-    def credit(sessions, wallet):
-        wallets.credit_with_retries(sessions, {"wallet": wallet, "cents": 5})
-
-    def overlap(connection):
-        sessions = savepoint_sessions(connection)
-        with sessions() as reader:
-            reader.execute(sqlalchemy.text("SELECT 1"))
-            credit(sessions, 1)
-        credit(sessions, 2)
-
-    write_separately(wallets.engine, lambda session: session.add(wallets.Wallet(id=2, cents=0)))
-    with wallets.engine.begin() as connection, pytest.raises(kvonce.HandlerError, match=LOST_WRITE):
-        db.inbox.once(connection, "k", overlap)
-
-
-def test_the_recipe_for_an_imported_factory_replaces_a_scoped_session(db, wallets, caplog):
+def test_the_recipe_for_an_imported_factory_replaces_a_scoped_session(db, wallets):
     import joining
 
     scoped = orm.scoped_session(joining.SessionLocal)
@@ -990,11 +1197,10 @@ def test_the_recipe_for_an_imported_factory_replaces_a_scoped_session(db, wallet
         with wallets.engine.begin() as connection:
             db.inbox.once(connection, key, apply)
     assert balance(wallets) == 10
-    assert SECOND_SESSION not in caplog.text
 
 
 @every_async_driver
-def test_the_recipe_for_an_imported_factory_with_asyncio(db, wallets, async_engine, add, caplog):
+def test_the_recipe_for_an_imported_factory_with_asyncio(db, wallets, async_engine, add):
     import joining
 
     sessions = async_sessionmaker(async_engine, sync_session_class=joining.JoiningSession)
@@ -1011,7 +1217,6 @@ def test_the_recipe_for_an_imported_factory_with_asyncio(db, wallets, async_engi
 
     asyncio.run(main())
     assert db.effects() == [1]
-    assert SECOND_SESSION not in caplog.text
 
 
 @every_async_driver

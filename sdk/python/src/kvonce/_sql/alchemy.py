@@ -1,13 +1,14 @@
 """What the SQL inbox and outbox need of SQLAlchemy, without importing it."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from .find_sessions import find_sessions, is_flushing
+from .commit_hooks import flush_with_hooks
+from .find_sessions import find_sessions, has_unflushed_objects, is_flushing, joined_transactions
 from .private import private_member
 from .rollback import without_rollback
-from .second_session import watching_sessions
+from .write_guard import guarding_writes
 
 
 class SqlAlchemyCursor:
@@ -41,24 +42,32 @@ class SqlAlchemyCursor:
 
 
 @contextmanager
-def nested_transaction(owner: Any, sessions: list[Any], connection: Any, warn: Callable[[str], None]) -> Iterator[None]:
-    """A session must flush its buffered objects on both sides of the savepoint, or discard them."""
+def nested_transaction(owner: Any, sessions: list[Any], hooked_sessions: list[Any], connection: Any) -> Iterator[None]:
+    """A session must flush its buffered objects on both sides of the savepoint, or discard them.
+
+    The hooked sessions get no savepoint of their own; see commit_hooks.py.
+    """
     with ExitStack() as stack:
         for session in sessions:  # One that joined inside the savepoint would open another, and not release it.
             stack.enter_context(_joined(session, connection))
         for session in sessions:  # Their earlier objects must not be rolled back with the savepoint.
-            session.flush()
-        if owner is connection:  # A failed flush ends a session's savepoint, but the connection stays usable.
+            flush_with_hooks(session)
+        # A failed flush ends a session's savepoint, but the connection stays usable.
+        if owner is connection or hooked_sessions:
             stack.enter_context(connection.begin_nested())
+        if owner is connection:
             stack.enter_context(_discarding_new_sessions_on_error(connection, sessions))
         for session in sessions:
-            stack.enter_context(_savepoint(session))
-            session.connection(bind_arguments={"bind": connection})  # sends the SAVEPOINT
-        stack.enter_context(watching_sessions(connection, sessions, warn))
+            if session not in hooked_sessions:
+                stack.enter_context(_savepoint(session))
+                session.connection(bind_arguments={"bind": connection})  # sends the SAVEPOINT
+        stack.enter_context(guarding_writes(owner, connection, sessions))
         yield
+        if hooked_sessions and owner is not connection and sessions[0].bind is not connection:
+            return  # The caller commits through this session, so that commit's hooks get the objects.
         for session in sessions:  # An error must reach every session before any releases its savepoint.
             with without_rollback([connection, *sessions]):  # The flush runs the application's listeners.
-                session.flush()
+                flush_with_hooks(session)
 
 
 @contextmanager
@@ -102,8 +111,14 @@ def has_begun(owner: Any) -> bool:
     return bool((owner() if callable(owner) else owner).in_transaction())
 
 
-def has_unflushed_objects(owner: Any) -> bool:
-    return any(getattr(owner, name, None) for name in ("new", "dirty", "deleted"))
+def has_work(owner: Any) -> bool:
+    """Report whether a rollback might undo something. Call it before the owner's connection is requested."""
+    if hasattr(owner, "exec_driver_sql"):
+        return True
+    [session] = find_sessions(owner)
+    if hasattr(session.bind, "exec_driver_sql"):  # Other code may have used that connection.
+        return True
+    return bool(joined_transactions(session)) or has_unflushed_objects(session)
 
 
 @contextmanager

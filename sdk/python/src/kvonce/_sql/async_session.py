@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from .._cancellation import cancellations
 from .._errors import invalid
-from .commit import refuse_commit
+from .commit import refuse_aborted_commit, refuse_commit
 from .session import Session, T, Work, complete, type_name, unsupported
 
 _OVERLAP_SECONDS = 30.0
@@ -37,6 +37,11 @@ class _AwaitingSession(Session):
         if cancellations() > before:  # On Python 3.11, psycopg loses a cancellation that coincides with a response.
             raise asyncio.CancelledError
         return rows
+
+    def guard_commit(self) -> None:
+        driver = self._cursor.connection().connection.driver_connection if self._is_sqlalchemy else self._connection
+        if hasattr(driver, "pgconn"):  # asyncpg does not report that state.
+            refuse_aborted_commit(driver)
 
     async def sleep(self, seconds: float) -> None:
         await self.resolve(asyncio.sleep(seconds))

@@ -5,8 +5,14 @@ from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any
 
-from .._errors import invalid
+from .._errors import HandlerError, invalid
 from .private import private_member
+
+_LIBPQ_IN_ERROR = 3
+_ABORTED = (
+    "the transaction was rolled back, because one of its statements failed; await every statement before the "
+    "commit, and do not ignore its error"
+)
 
 
 def refuse_commit(connection: Any, reason: str) -> Callable[[], None]:
@@ -23,6 +29,11 @@ def refuse_commit(connection: Any, reason: str) -> Callable[[], None]:
     return partial(_hook(connection, error).withdraw, error)
 
 
+def refuse_aborted_commit(connection: Any) -> None:
+    """Make psycopg's next commit raise an error if PostgreSQL would silently roll back instead."""
+    _installed_hook(connection).checks_status = True
+
+
 def _listen(owner: Any, name: str, error: Exception) -> Callable[[], None]:
     def refuse(_: object) -> None:
         if name == "commit":  # After a failed commit, a Connection does not send ROLLBACK.
@@ -35,9 +46,13 @@ def _listen(owner: Any, name: str, error: Exception) -> Callable[[], None]:
 
 
 def _hook(connection: Any, error: Exception) -> "_PsycopgHook":
-    hook = vars(connection).get("_exec_command") or _PsycopgHook(connection)
+    hook = _installed_hook(connection)
     hook.errors.append(error)
     return hook
+
+
+def _installed_hook(connection: Any) -> "_PsycopgHook":
+    return vars(connection).get("_exec_command") or _PsycopgHook(connection)
 
 
 class _PsycopgHook:
@@ -50,27 +65,37 @@ class _PsycopgHook:
         for name in ("_exec_command", "_commit_gen"):  # Replacing a missing method would have no effect.
             private_member("psycopg", connection, name)
         self.errors: list[Exception] = []
+        self.checks_status = False
         self._connection = connection
         connection._exec_command = self
-        # psycopg's own _commit_gen sends no COMMIT if no statement has run, which would skip the
-        # hook.
-        connection._commit_gen = partial(self, b"COMMIT")
+        connection._commit_gen = self._commit
 
     def __call__(self, command: object, *args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
         execute = partial(type(self._connection)._exec_command, self._connection)
         if command in (b"COMMIT", b"ROLLBACK"):
             self._remove()
-        if command == b"COMMIT":
-            error = self.errors[0]
+        if command == b"COMMIT" and (error := self._refusal()):
             yield from execute(b"ROLLBACK")
             raise error
         return (yield from execute(command, *args, **kwargs))
+
+    def _commit(self) -> Any:
+        if self.errors:  # psycopg's own method sends no COMMIT if no statement has run, which would skip the hook.
+            return self(b"COMMIT")
+        return type(self._connection)._commit_gen(self._connection)
+
+    def _refusal(self) -> Exception | None:
+        if self.errors:
+            return self.errors[0]
+        if self._connection.pgconn.transaction_status == _LIBPQ_IN_ERROR:
+            return HandlerError(_ABORTED, "HANDLER_FAILED", "not_applied")
+        return None
 
     def withdraw(self, error: Exception) -> None:
         self.errors.remove(error)
         if vars(self._connection).get("_exec_command") is not self:  # The work has landed in the next transaction.
             _hook(self._connection, error)
-        elif not self.errors:
+        elif not self.errors and not self.checks_status:
             self._remove()
 
     def _remove(self) -> None:

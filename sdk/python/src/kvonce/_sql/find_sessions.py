@@ -28,6 +28,10 @@ def is_flushing(session: Any) -> bool:
     return bool(private_member("SQLAlchemy", session, "_flushing"))
 
 
+def has_unflushed_objects(owner: Any) -> bool:
+    return any(getattr(owner, name, None) for name in ("new", "dirty", "deleted"))
+
+
 def _may_use(session: Any, connection: Any) -> bool:
     """The session may belong to another thread, so this must not iterate over its connections."""
     transaction = session.get_transaction()

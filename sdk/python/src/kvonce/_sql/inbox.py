@@ -29,11 +29,10 @@ from .._sql_import import ImportReport
 from .async_session import AsyncSqlConnection, run_async
 from .cleanup import clean_table
 from .key_import import KeyImport, Keys, enclosed, iterate, require_no_stream
-from .lost_write import POSSIBLY_LOST_WRITE
-from .second_session import listen_to_sessions
 from .session import Session, SqlAlchemyConnection, SqlConnection, ended, run_blocking
 from .tables import SqlDialect, SqlTables, misconfigured
 from .text import STATEMENTS
+from .write_guard import listen_to_sqlalchemy
 
 C = TypeVar("C", bound=SqlConnection | SqlAlchemyConnection)
 A = TypeVar("A", bound=AsyncSqlConnection)
@@ -79,7 +78,7 @@ class SqlInbox(SqlTables):
         super().__init__(dialect, table_prefix, schema)
         self._consumer = _to_name("consumer", consumer, 1024)
         self._retention_ms = to_milliseconds("retention", retention)
-        listen_to_sessions()
+        listen_to_sqlalchemy()
 
     def once(
         self,
@@ -185,7 +184,7 @@ class SqlInbox(SqlTables):
     async def _once(self, record: "_Record", call: Callable[[], object], codec: Codec, session: Session) -> Any:
         try:
             # Calls can nest, and MySQL would replace a savepoint of the same name.
-            async with session.savepoint("kvonce_" + record.token[:8].hex(), partial(self._warn, record)):
+            async with session.savepoint("kvonce_" + record.token[:8].hex(), self._warn):
                 if not self._checked:
                     await self._check(session)
                 await self._claim(session, record)
@@ -208,14 +207,10 @@ class SqlInbox(SqlTables):
             raise _stale()
         return codec.decode(stored, replayed=True) if stored else None  # A Go handler may return no result.
 
-    def _warn(self, record: "_Record", text: str) -> None:
-        """Log each text once, but name every message that may need a repair."""
-        consumer = self._consumer.decode(errors="replace")
-        if text == POSSIBLY_LOST_WRITE:
-            logging.getLogger("kvonce").warning(text, consumer, record.key.decode(errors="replace"))
-        elif text not in self._warned_calls:
+    def _warn(self, text: str) -> None:
+        if text not in self._warned_calls:
             self._warned_calls.add(text)
-            logging.getLogger("kvonce").warning(text, consumer)
+            logging.getLogger("kvonce").warning(text, self._consumer.decode(errors="replace"))
 
     async def _claim_anew(self, session: Session, record: "_Record") -> bool:
         """Make a failed message's row pending, unless it has been decided. Report whether it did."""

@@ -9,15 +9,22 @@ import inspect
 import re
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, nullcontext, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    ExitStack,
+    asynccontextmanager,
+    nullcontext,
+    suppress,
+)
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from .._errors import HandlerError, InvalidArgumentError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
-from .alchemy import SqlAlchemyCursor, flush, has_begun, has_unflushed_objects, is_in_block, nested_transaction
-from .commit_hooks import COMMIT_HOOK, has_commit_hooks
+from .alchemy import SqlAlchemyCursor, flush, has_begun, has_work, is_in_block, nested_transaction
+from .commit_hooks import abandoning_on_failure, awaits_real_commit
 from .deferred_commit import UNDONE_COMMIT, committing_afterwards
-from .find_sessions import find_sessions
+from .find_sessions import find_sessions, has_unflushed_objects
 from .private import private_member
 from .rollback import without_rollback
 from .watcher import calls
@@ -60,6 +67,7 @@ class Session:
         self._placeholder = "?" if dialect == "sqlite" and not self._is_django else "%s"
         self._cursor = SqlAlchemyCursor(connection) if self._is_sqlalchemy else connection.cursor()
         self._savepoint_users: list[Any] = []  # SQLAlchemy's connection and sessions in the latest savepoint
+        self._has_run_function = False
 
     async def resolve(self, value: Any) -> Any:
         """Return the result of a call to the driver or to the caller's function. Subclasses await it."""
@@ -158,7 +166,11 @@ class Session:
 
     def without_rollback(self) -> AbstractContextManager[None]:
         """Inside `savepoint`, keep the caller's function from rolling back SQLAlchemy's transaction."""
+        self._has_run_function = True
         return without_rollback(self._savepoint_users) if self._is_sqlalchemy else nullcontext()
+
+    def guard_commit(self) -> None:
+        """Make the caller's commit fail if another task's statement aborts the transaction. Only asyncio needs it."""
 
     async def require_transaction(self, name: str = "kvonce_probe") -> None:
         if self._is_django:
@@ -198,25 +210,30 @@ class Session:
 
     @asynccontextmanager
     async def _nested(self, name: str, warn: Callable[[str], None]) -> AsyncIterator[None]:
+        has_earlier_work = has_work(self._connection)
         connection = self._cursor.connection()
         if self._dialect == "sqlite" and _begins_at_first_write(connection.connection.dbapi_connection):
             await self.execute("BEGIN IMMEDIATE")
         await self.require_transaction(name)  # SQLAlchemy does not check that the database is in a transaction.
+        self.guard_commit()
         transaction = connection.get_transaction()
         sessions = find_sessions(self._connection)
+        hooked_sessions = [session for session in sessions if awaits_real_commit(session, connection)]
         self._savepoint_users = [connection, *sessions]
-        if any(map(has_commit_hooks, sessions)):
-            warn(COMMIT_HOOK)
         committers = sessions[::-1]  # The last session has the innermost savepoint.
         closable = []
         if connection is self._connection:  # Otherwise a session controls the connection's transaction.
             committers.append(connection)
             closable = sessions
-        with committing_afterwards(committers, closable, partial(warn, UNDONE_COMMIT)):
+        with committing_afterwards(committers, closable, partial(warn, UNDONE_COMMIT)), ExitStack() as stack:
+            for session in hooked_sessions:
+                stack.enter_context(abandoning_on_failure(session, has_earlier_work, lambda: self._has_run_function))
             try:
-                with nested_transaction(self._connection, sessions, connection, warn):
+                with nested_transaction(self._connection, sessions, hooked_sessions, connection):
                     yield
             except Exception as error:
+                if any(not session.is_active for session in hooked_sessions):
+                    raise  # A failed flush has ended the transaction, which abandoning_on_failure reports.
                 if not transaction.is_active and not connection.invalidated:
                     raise ended(error) from error
                 if closable and _MISSING_SAVEPOINT.match(describe(error)):  # One closed, and undid its own savepoint.
@@ -236,6 +253,7 @@ class Session:
     @asynccontextmanager
     async def _savepoint(self, name: str) -> AsyncIterator[None]:
         await self._open_savepoint(name)
+        self.guard_commit()
         try:
             yield
             await self.execute(f"RELEASE SAVEPOINT {name}")

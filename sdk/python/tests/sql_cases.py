@@ -20,6 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 
 import django
+import httpx
 import kvonce
 import psycopg
 import psycopg.rows
@@ -717,6 +718,23 @@ def test_django_discards_the_callbacks_of_a_failed_function(db):
             db.inbox.once(connection, "k", lambda _: transaction.on_commit(lambda: called.append(1)) or 1 / 0)
         db.inbox.once(connection, "k", lambda _: transaction.on_commit(lambda: called.append(2)))
     assert called == [2]
+
+
+def granting_node(request):
+    if request.url.path.startswith("/v1/inbox/begin/"):
+        return httpx.Response(200, json={"status": "granted", "fence": 1, "attempts": 1, "lease_ms": 600_000})
+    return httpx.Response(200, json={"status": "processed" if "/complete/" in request.url.path else "abandoned"})
+
+
+@only("django-postgres", "django-mysql", "django-sqlite")
+def test_the_function_of_the_clusters_once_cannot_write_in_djangos_transaction(db):
+    client = kvonce.Client("http://127.0.0.1:1", transport=httpx.MockTransport(granting_node), timeout=600)
+    with client, db.transaction() as connection:
+        with pytest.raises(kvonce.HandlerError, match="SqlInbox"):
+            client.once("c", "write", lambda _: db.effect(1)(connection))
+        assert client.once("c", "read", lambda _: db.effects()) == []
+        db.effect(2)(connection)
+    assert db.effects() == [2]
 
 
 ENGINES = {

@@ -11,6 +11,7 @@ from typing import Any, ParamSpec, Self, TypeVar, Unpack, overload
 import httpx
 
 from ._batch import BatchItem, BatchResult
+from ._django_guard import DjangoGuard
 from ._encoding import Data, Duration
 from ._entry import Entry
 from ._errors import Declined
@@ -319,16 +320,17 @@ class AsyncClient:
             return await self._acquire_and_run(message, fn, codec)
 
     async def _acquire_and_run(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
+        guard = await DjangoGuard.for_this_task()
         grant = await self._runner.run(acquire(message))
         if not isinstance(grant, Grant):
             return codec.replay(grant)
         if not message.policy.shield:
             try:
-                return await self._execute(grant, fn, codec)
+                return await self._execute(grant, fn, codec, guard)
             except asyncio.CancelledError:
                 _warn_of_cancellation(message)
                 raise
-        task = self._runner.detach(self._execute(grant, fn, codec))
+        task = self._runner.detach(self._execute(grant, fn, codec, guard))
         try:
             await asyncio.wait([task])
         except asyncio.CancelledError:
@@ -336,12 +338,15 @@ class AsyncClient:
             raise
         return task.result()
 
-    async def _execute(self, grant: Grant, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
+    async def _execute(
+        self, grant: Grant, fn: Callable[[Attempt], object], codec: Codec, guard: DjangoGuard
+    ) -> Receipt[Any]:
         if grant.lease.remaining() == 0:  # other tasks may have blocked the loop before this one started
             await self._runner.run(grant.give_back())
             raise grant.lease.error()
         try:
-            result = await self._run_under_lease(grant, fn)
+            with guard.rejecting_writes():
+                result = await self._run_under_lease(grant, fn)
             check_finished(result)
         except GeneratorExit:  # the coroutine is being destroyed, and cannot await anything
             raise

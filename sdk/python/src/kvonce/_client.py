@@ -9,10 +9,11 @@ from typing import Any, ParamSpec, Self, TypeVar, Unpack, overload
 import httpx
 
 from ._batch import BatchItem, BatchResult
+from ._django_guard import DjangoGuard
 from ._encoding import Data, Duration
 from ._entry import Entry
 from ._events import ConsistentListing
-from ._frameworks import warn_if_in_transaction, warn_of_hard_time_limit
+from ._frameworks import warn_of_hard_time_limit
 from ._inbox.batch import Batch
 from ._inbox.crashes import in_flight
 from ._inbox.grant import Grant
@@ -302,8 +303,8 @@ class Client:
         By default, an exception or crash makes the message uncertain, so `fn` never runs twice.
         `body` or `fingerprint` detects a different message with the same key.
 
-        Inside a database transaction, whose commit can still fail, use `SqlInbox` instead. A call
-        inside a Django transaction logs a warning.
+        Inside a database transaction, whose commit can still fail, use `SqlInbox` instead. If the
+        call is inside a Django transaction, a write of `fn` in it fails the attempt.
 
         Without `fn`, this returns a decorator. `key`, `body` and `fingerprint` are then functions
         of the decorated function's arguments, and `current_attempt()` returns the attempt.
@@ -330,12 +331,12 @@ class Client:
         return deduplicated
 
     def _handle(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
-        warn_if_in_transaction(message.policy.consumer)
         warn_of_hard_time_limit()
         with in_flight(message):
             return self._acquire_and_run(message, fn, codec)
 
     def _acquire_and_run(self, message: Message, fn: Callable[[Attempt], object], codec: Codec) -> Receipt[Any]:
+        guard = DjangoGuard.for_this_thread()
         grant = self._runner.run(acquire(message))
         if not isinstance(grant, Grant):
             return codec.replay(grant)
@@ -346,7 +347,7 @@ class Client:
             self._runner.run(grant.give_back())
             raise
         try:
-            with running(grant.attempt):
+            with running(grant.attempt), guard.rejecting_writes():
                 result = fn(grant.attempt)
             check_finished(result)
         except BaseException as error:

@@ -13,31 +13,6 @@ _log = logging.getLogger("kvonce")
 _MAX_LAYERS = 100  # of middleware; an application's attributes may form a cycle
 
 
-def warn_if_in_transaction(consumer: bytes) -> None:
-    if _in_django_transaction():
-        _warn_of_transaction(consumer)
-
-
-def _in_django_transaction() -> bool:
-    if (database := sys.modules.get("django.db")) is None:
-        return False
-    try:
-        connections = database.connections.all(initialized_only=True)
-        return any(each.connection is not None and not each.autocommit for each in connections)
-    except Exception:  # Django has no settings, or is older than 4.1. A check must not fail the call.
-        return False
-
-
-@functools.lru_cache(maxsize=1024)  # once for each consumer
-def _warn_of_transaction(consumer: bytes) -> None:
-    _log.warning(
-        "once() for consumer %r was called inside a Django transaction; after a rollback, retries get the stored "
-        "result although its rows are missing. Use the SQL inbox (kvonce.SqlInbox), or call once() outside "
-        "atomic() and ATOMIC_REQUESTS",
-        consumer.decode(errors="backslashreplace"),
-    )
-
-
 def release_django_connections() -> None:
     """Do what Django does after a request, or each thread would keep a connection, even a broken one."""
     if django := sys.modules.get("django.db"):

@@ -325,7 +325,7 @@ func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inbo
 // A non-nil reason counts as a failure and is stored as the last error.
 func (g *Grant) Abandon(ctx context.Context, reason error) error {
 	_, err := g.abandon(ctx, &kvoncev1.Abandon{
-		NotSent: consume.IsNotSent(reason), GiveUp: consume.IsGiveUp(reason), Reason: failureText(reason)})
+		NotSent: consume.IsNotSent(reason), GiveUp: consume.HandlerGaveUp(reason), Reason: failureText(reason)})
 	return err
 }
 

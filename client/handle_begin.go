@@ -118,7 +118,7 @@ func (t *task) returnUnused(ctx context.Context, g *Grant, reason error) disposi
 	ctx, cancel := grace.Extend(ctx)
 	defer cancel()
 	d := t.fail(ctx, g, &attemptFailure{err: NotSent(reason), action: actionWait})
-	if d.action == actionWait && !consume.IsGiveUp(reason) {
+	if d.action == actionWait && !consume.HandlerGaveUp(reason) {
 		d.err = reason // Report the original reason, because the handler itself did not fail.
 	}
 	return d

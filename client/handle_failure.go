@@ -52,7 +52,7 @@ func (t *task) handlerFailure(ctx, handlerCtx context.Context, w *Work, err erro
 	cause := context.Cause(handlerCtx)
 	renewalFailed := t.consumer.extended && (errors.Is(cause, ErrLeaseOver) || errors.Is(cause, ErrFenced))
 	switch _, readErr := w.reads.snapshot(); {
-	case consume.IsGiveUp(err):
+	case consume.HandlerGaveUp(err):
 	case shutdown || renewalFailed:
 		f.action = actionWait
 	case readErr != nil:
@@ -106,7 +106,7 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 		return t.failUnsent(ctx, g, f)
 	}
 	retryable := c.holdsMessages || f.interrupted || f.lostRace || f.excused
-	if c.idempotencyWindow == 0 || !retryable || consume.IsGiveUp(f.err) {
+	if c.idempotencyWindow == 0 || !retryable || consume.HandlerGaveUp(f.err) {
 		resp, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
 		return t.afterRelease(f, Unknown, &resp, err)
 	}
@@ -161,7 +161,7 @@ func (t *task) failUnsent(ctx context.Context, g *Grant, f *attemptFailure) disp
 // rejection returns the reason to reject the message permanently, or nil to retry it.
 func (t *task) rejection(g *Grant, f *attemptFailure) error {
 	switch limit := t.consumer.maxAttempts; {
-	case consume.IsGiveUp(f.err):
+	case consume.HandlerGaveUp(f.err):
 		return f.err
 	case f.counts() && limit > 0 && t.failures >= limit && !g.maybeSent:
 		return fmt.Errorf("%w (limit %d): %w", ErrAttemptsExhausted, limit, f.err)

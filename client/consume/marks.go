@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+
+	"github.com/kvonce/kvonce/internal/wire/codes"
 )
 
 var (
@@ -62,10 +64,22 @@ func givesUp(reason error) bool {
 	switch x := reason.(type) {
 	case *Error:
 		return false
+	case interface{ Unmask() error }: // A store hides the verdicts in a handler's error from errors.Is.
+		return givesUp(x.Unmask())
 	case interface{ Unwrap() error }:
 		return givesUp(x.Unwrap())
 	case interface{ Unwrap() []error }:
 		return slices.ContainsFunc(x.Unwrap(), givesUp)
 	}
 	return reason == errGiveUp
+}
+
+// reportsGiveUp reports whether err is the result of a call whose handler gave up, and had no effect.
+func reportsGiveUp(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || e.Outcome != NotApplied {
+		return false
+	}
+	ranHandler := e.Code == CodeHandlerFailed || codes.Matches(string(e.Code), ErrDead)
+	return ranHandler && givesUp(e.Cause)
 }

@@ -36,7 +36,7 @@ func (s *supervisor) Tracked() bool { return s.tracked }
 func (s *supervisor) Judge(err error, counted uint64) Consequence {
 	s.failed = true
 	s.suspicion.cleared = true
-	if IsGiveUp(err) {
+	if HandlerGaveUp(err) {
 		return RejectMessage
 	}
 	inherited := counted - min(counted, s.counted)

@@ -126,10 +126,17 @@ func IsNotSent(err error) bool { return allMarked(err, errNotSent) }
 
 // IsRetryLater reports whether every branch of a handler's error is wrapped with [RetryLater], and
 // none with [GiveUp].
-func IsRetryLater(err error) bool { return allMarked(err, errRetryLater) && !IsGiveUp(err) }
+func IsRetryLater(err error) bool { return allMarked(err, errRetryLater) && !givesUp(err) }
 
-// IsGiveUp reports whether any branch of a handler's error is wrapped with [GiveUp].
-func IsGiveUp(err error) bool { return givesUp(err) }
+// IsGiveUp reports whether a handler has rejected its message with [GiveUp]. err is the handler's error,
+// or that of the call that ran the handler, such as Process, Once or Handle. It is false if the call
+// may have had an effect, or if the handler only returned the error of such a call for another message.
+func IsGiveUp(err error) bool { return givesUp(err) || reportsGiveUp(err) }
+
+// HandlerGaveUp reports whether any branch of a handler's own error is wrapped with [GiveUp]. Unlike
+// [IsGiveUp], it is false for the error of Process, Once or Handle, which concerns another message if
+// a handler returns it. It is for implementations of [Store].
+func HandlerGaveUp(err error) bool { return givesUp(err) }
 
 // HasOrderKey reports whether the supervised message has an order key. s may be nil.
 func HasOrderKey(s Supervisor) bool {

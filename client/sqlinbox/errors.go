@@ -45,6 +45,9 @@ func (e maskedError) Is(target error) bool {
 }
 func (e maskedError) As(target any) bool { return errors.As(e.error, target) }
 
+// Unmask lets [consume.IsGiveUp] find its mark.
+func (e maskedError) Unmask() error { return e.error }
+
 func mask(err error) error {
 	if slices.ContainsFunc(verdicts, func(verdict error) bool { return errors.Is(err, verdict) }) {
 		return maskedError{err}

@@ -21,9 +21,10 @@ const maxRepeats = 10
 //
 // Acknowledge the message if the error is nil or matches [consume.ErrStale]. No retry can help after
 // [consume.ErrConflict], [consume.ErrDead], [consume.ErrUncertain] or an error that
-// [consume.Message.Validate] also returns. After any other error, including a panic or timeout of h,
-// your loop decides when to retry or dead-letter the message. Process therefore ignores
-// [consume.Message.Delivery], [consume.GiveUp], [consume.RetryLater] and [WithMaxAttempts].
+// [consume.Message.Validate] also returns. [consume.IsGiveUp] reports that h has rejected the message,
+// which Process does not record. After any other error, including a panic or timeout of h, your loop
+// decides when to retry or dead-letter the message. Process therefore ignores
+// [consume.Message.Delivery], [consume.RetryLater] and [WithMaxAttempts].
 //
 // Until ctx is done, Process waits while the database cannot start h, or while a Citus node is down.
 // It repeats h up to 10 times after a deadlock, a serialization failure, a lock timeout or a lost

@@ -141,7 +141,7 @@ func (s *sender) startNext(b *batch) {
 	r := b.rows[b.next]
 	go func() {
 		r.err = s.attempt(r)
-		r.parked = r.err != nil && consume.IsGiveUp(r.err)
+		r.parked = r.err != nil && consume.HandlerGaveUp(r.err)
 		s.finish(b, r, t)
 	}()
 }

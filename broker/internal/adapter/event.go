@@ -26,7 +26,7 @@ func PublishError(cause error, format string, args ...any) error {
 	if cause == nil {
 		return nil
 	}
-	if consume.IsGiveUp(cause) {
+	if consume.HandlerGaveUp(cause) {
 		cause = errors.New(cause.Error())
 	}
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), cause)

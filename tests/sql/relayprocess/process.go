@@ -127,7 +127,7 @@ func response(call string, err error) string {
 		return call + "\tconfirm\t\n"
 	}
 	verdict := "fail"
-	if consume.IsGiveUp(err) {
+	if consume.HandlerGaveUp(err) {
 		verdict = "giveup"
 	}
 	return call + "\t" + verdict + "\t" + strings.Join(strings.Fields(err.Error()), " ") + "\n"

@@ -38,9 +38,9 @@ func applyOnce(ctx context.Context, inbox *sqlinbox.Inbox, m consume.Message, ha
 	return err
 }
 
-// needsDeadLetter does not test for consume.ErrInvalid, which a missing table also matches. Add the
-// handler's permanent errors, such as a malformed body, or one such message blocks those behind it.
+// needsDeadLetter does not test for consume.ErrInvalid, which a missing table also matches. The handler
+// must wrap a permanent error, such as a malformed body, in consume.GiveUp, or it is retried forever.
 func needsDeadLetter(err error) bool {
-	return errors.Is(err, errInvalidMessage) || errors.Is(err, consume.ErrConflict) ||
+	return errors.Is(err, errInvalidMessage) || consume.IsGiveUp(err) || errors.Is(err, consume.ErrConflict) ||
 		errors.Is(err, consume.ErrDead) || errors.Is(err, consume.ErrUncertain)
 }

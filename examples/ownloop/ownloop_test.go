@@ -91,7 +91,7 @@ func (r trial) rejections() {
 
 	rejected := []payment{
 		{"conflict", "changed"}, {"dead", "two"}, {"uncertain", "three"},
-		{"", "keyless"}, {strings.Repeat("k", 5000), "overlong"},
+		{"", "keyless"}, {strings.Repeat("k", 5000), "overlong"}, {"rejected", "malformed"},
 	}
 	for _, p := range rejected {
 		r.deliver(p.key, p.body)
@@ -146,6 +146,13 @@ func TestApplyOnce(t *testing.T) {
 	require.NoError(t, apply(t.Context(), newer))
 	require.NoError(t, apply(t.Context(), stale), "a stale message is acknowledged")
 	s.requireDebits("two")
+
+	rejection := apply(t.Context(), consume.Message{Key: "payment-3", Body: []byte("malformed")})
+	require.True(t, needsDeadLetter(rejection))
+	passedOn := applyOnce(t.Context(), s.inbox, consume.Message{Key: "payment-4"}, func(context.Context) error {
+		return rejection
+	})
+	require.False(t, needsDeadLetter(passedOn), "the rejection concerns another message")
 
 	stopped, stop := context.WithCancel(t.Context())
 	stop()

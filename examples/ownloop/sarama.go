@@ -13,11 +13,21 @@ import (
 
 const retryPause = 250 * time.Millisecond
 
-// consumer is a sarama.ConsumerGroupHandler.
+// newConfig returns the configuration for both the consumer group and the producer of dead letters.
+func newConfig() *sarama.Config {
+	config := sarama.NewConfig()
+	config.Consumer.IsolationLevel = sarama.ReadCommitted // The default applies the records of aborted transactions.
+	config.Consumer.Offsets.Initial = sarama.OffsetOldest // The default skips records until the first commit.
+	config.Producer.RequiredAcks = sarama.WaitForAll      // A dead letter must be safe before its offset is committed.
+	config.Producer.Return.Successes = true
+	return config
+}
+
+// consumer is a sarama.ConsumerGroupHandler. Create its group and its producer with newConfig.
 type consumer struct {
 	inbox    *sqlinbox.Inbox
 	handle   func(ctx context.Context, body []byte) error // Its repositories hold a joined pool.
-	producer sarama.SyncProducer                          // Its RequiredAcks is sarama.WaitForAll.
+	producer sarama.SyncProducer
 }
 
 func (*consumer) Setup(sarama.ConsumerGroupSession) error { return nil }

@@ -38,6 +38,18 @@ func TestSarama(t *testing.T) {
 		require.Equal(t, []payment{{"", "keyless"}}, group.deadLetters())
 	})
 
+	t.Run("a new group applies earlier records, except aborted ones", func(t *testing.T) {
+		s := newService(t, server)
+		group := startGroup(s)
+		group.stop()
+		group.sendAndAbort("payment-1", "wrong")
+		group.send("payment-1", "corrected")
+		group.join()
+		trial{s, group}.awaitAcknowledged(3) // The marker of the abort has an offset too.
+		s.requireDebits("corrected")
+		require.Empty(t, group.deadLetters())
+	})
+
 	t.Run("an offset waits for its dead letter", func(t *testing.T) {
 		s := newService(t, server)
 		group := startGroup(s)
@@ -82,11 +94,8 @@ func startGroup(s *service) *groupLoop {
 }
 
 func quickConfig() *sarama.Config {
-	config := sarama.NewConfig()
-	config.Producer.RequiredAcks = sarama.WaitForAll
-	config.Producer.Return.Successes = true
+	config := newConfig()
 	config.Consumer.MaxWaitTime = 10 * time.Millisecond
-	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Offsets.AutoCommit.Interval = time.Millisecond
 	return config
 }
@@ -116,12 +125,28 @@ func (l *groupLoop) join() {
 func (l *groupLoop) stop() { l.leave() }
 
 func (l *groupLoop) send(key, body string) {
-	_, _, err := l.producer.SendMessage(&sarama.ProducerMessage{
+	_, _, err := l.producer.SendMessage(recordOf(key, body))
+	require.NoError(l.t, err)
+}
+
+func (l *groupLoop) sendAndAbort(key, body string) {
+	config := quickConfig()
+	config.Producer.Idempotent, config.Producer.Transaction.ID, config.Net.MaxOpenRequests = true, "aborting", 1
+	producer, err := sarama.NewSyncProducer(l.broker.ListenAddrs(), config)
+	require.NoError(l.t, err)
+	defer producer.Close()
+	require.NoError(l.t, producer.BeginTxn())
+	_, _, err = producer.SendMessage(recordOf(key, body))
+	require.NoError(l.t, err)
+	require.NoError(l.t, producer.AbortTxn())
+}
+
+func recordOf(key, body string) *sarama.ProducerMessage {
+	return &sarama.ProducerMessage{
 		Topic:   "payments",
 		Headers: []sarama.RecordHeader{{Key: []byte(keyHeader), Value: []byte(key)}},
 		Value:   sarama.StringEncoder(body),
-	})
-	require.NoError(l.t, err)
+	}
 }
 
 func (l *groupLoop) acknowledged() int {

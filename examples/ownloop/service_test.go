@@ -79,6 +79,9 @@ func (s *service) debit(ctx context.Context, body []byte) error {
 	if _, err := s.joined.ExecContext(ctx, "INSERT INTO debits VALUES ($1)", string(body)); err != nil {
 		return err
 	}
+	if string(body) == "malformed" {
+		return consume.GiveUp(errors.New("the body is malformed"))
+	}
 	if s.failuresLeft.Add(-1) >= 0 {
 		return errors.New("the ledger is locked")
 	}

@@ -18,7 +18,8 @@ func addInbox(
 	handler *message.Handler, inbox *sqlinbox.Inbox, retry middleware.Retry, dead message.Publisher, deadTopic string,
 ) error {
 	// Without a poison queue, Watermill would redeliver a conflict forever. Create deadTopic first, as
-	// with SubscribeInitialize, because RabbitMQ silently drops what it cannot route.
+	// with SubscribeInitialize, because RabbitMQ silently drops what it cannot route. An AMQP publisher
+	// also needs Publish.ConfirmDelivery, or the message is acknowledged before its dead letter is safe.
 	poison, err := middleware.PoisonQueueWithFilter(dead, deadTopic, needsDeadLetter)
 	if err != nil {
 		return err

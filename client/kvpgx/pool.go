@@ -36,7 +36,7 @@ func Join(pool *pgxpool.Pool, db *sql.DB) *Pool {
 
 func (p *Pool) within(ctx context.Context, f func(*sqljoin.Scope) error) (joined bool, err error) {
 	return sqljoin.Within(ctx, p.db, func(s *sqljoin.Scope) error {
-		if !p.verified.Load() {
+		if !p.verified.Load() && !s.IsReserved() { // If it is, the refusal depends on the statements of f.
 			if err := (statements{s}).run(ctx, p.verify); err != nil {
 				return err
 			}
@@ -70,7 +70,7 @@ func route[T any](ctx context.Context, p *Pool, f func(executor) (T, error)) (re
 		return err
 	})
 	if !joined {
-		return f(p.pool)
+		return f(p.unjoined(ctx))
 	}
 	return result, err
 }
@@ -109,7 +109,7 @@ func (p *Pool) SendBatch(ctx context.Context, b *pgx.Batch) (results pgx.BatchRe
 	})
 	switch {
 	case !joined:
-		return p.pool.SendBatch(ctx, b)
+		return p.unjoined(ctx).SendBatch(ctx, b)
 	case err != nil:
 		return pgx.FailedBatchResults(b, err)
 	}
@@ -126,7 +126,7 @@ func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (tx pgx.Tx, e
 		return err
 	})
 	if !joined {
-		return p.pool.BeginTx(ctx, options)
+		return p.beginUnjoined(ctx, options)
 	}
 	return tx, err
 }

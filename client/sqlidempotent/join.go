@@ -16,6 +16,9 @@ import (
 //     rollback would undo a write that was made outside it, the handler's transaction cannot commit.
 //   - Goroutines take turns, and their writes wait for each other's open transactions. A statement
 //     buffers the unread rows of an earlier query, up to 32 MiB.
+//   - A session lock, such as pg_advisory_lock or GET_LOCK, fails the attempt.
+//   - So does a write that cannot join: in a handler of [sqlinbox.Inbox.Once], or if the handler's
+//     inbox has the same database through another *sql.DB than pool.
 //   - After the handler has returned, a statement waits for the outcome. It runs in pool after a
 //     commit, and otherwise fails. Use pool itself for work that must survive a rollback.
 //

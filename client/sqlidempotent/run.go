@@ -16,6 +16,8 @@ import (
 	"github.com/kvonce/kvonce/internal/state/downstream"
 )
 
+var refusedStatement = httponce.Internal("one of the handler's statements was refused" + soRolledBack)
+
 // run is one request's passage through a mounting.
 type run struct {
 	*handler
@@ -36,7 +38,7 @@ type run struct {
 
 	timedOut                 bool
 	usedTx, commitsRejection atomic.Bool
-	afterCommit              callbacks
+	afterCommit              sqljoin.Callbacks
 	// outliveCaller is set if the request has no key. It hides a later disconnect from the handler.
 	outliveCaller func() bool
 }
@@ -82,6 +84,8 @@ func (r *run) handle(ctx context.Context, enter enterFunc, m consume.Message) ([
 		return nil, fmt.Errorf("the request was abandoned before its handler started: %w", err)
 	}
 	ctx = httponce.WithDownstreamKey(context.WithValue(ctx, runKey{}, r), r.downstreamKey(m.Key))
+	r.afterCommit.Warn = r.request.Warn
+	ctx = sqljoin.WithCallbacks(ctx, &r.afterCommit)
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
 	if m.Key == "" { // No retry could get its response.
@@ -97,6 +101,9 @@ func (r *run) handle(ctx context.Context, enter enterFunc, m consume.Message) ([
 		r.scope.Abandon(nil)
 	default:
 		r.scope.Abandon(r.returned)
+	}
+	if refusal := r.scope.Refusal(); refusal != nil { // The handler's own response may hide the remedy.
+		r.request.Warn("rolling back: %v", refusal)
 	}
 	return nil, err
 }
@@ -129,8 +136,11 @@ func (r *run) hasReturned() bool {
 
 func (r *run) leave() error {
 	undone, err := r.scope.Leave()
-	if err != nil {
+	switch {
+	case errors.Is(err, sqljoin.ErrLostWrite):
 		return r.rollBack(lostWrite, "%v", err)
+	case err != nil:
+		return r.rollBack(refusedStatement, "%v", err)
 	}
 	if undone {
 		r.request.Warn("rolled back a transaction that was still open when the handler returned; commit it " +

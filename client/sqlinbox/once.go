@@ -29,8 +29,8 @@ import (
 // error of h. Call [Inbox.Cleanup] regularly, unless a process calls [Inbox.Run] on the same
 // tables. No other goroutine may write in tx during the call, because a rollback would undo that too.
 //
-// A joined pool cannot find tx, so Once logs a warning if h uses one outside the transaction of a
-// request or message. Use [Inbox.Process] for such a handler.
+// A joined pool cannot find tx, so the attempt fails if h writes through one outside the transaction of
+// a request or message. Use [Inbox.Process] for such a handler.
 func (x *Inbox) Once(ctx context.Context, tx *sql.Tx, m consume.Message, h Handler) (consume.Receipt, error) {
 	if tx == nil || h == nil {
 		return consume.Receipt{}, failure(codeInvalidArgument, "the transaction and the handler must not be nil")
@@ -66,11 +66,16 @@ func (x *Inbox) OnceWith(
 		defer end()
 		ctx = guarded
 	}
-	watched := func(ctx context.Context) ([]byte, error) { return sqljoin.WarnOfEscapes(ctx, x.db, h) }
+	ctx, keepCallbacks := sqljoin.NestCallbacks(ctx)
+	ctx, call := sqljoin.Watch(ctx, x.db)
+	handle := func() ([]byte, error) { return x.callHandler(ctx, h) }
 	s := session{Inbox: x, ctx: ctx, querier: tx}
 	err := s.inSavepoint(name, func() error {
-		return s.process(r, func() ([]byte, error) { return x.callHandler(ctx, watched) })
+		return s.process(r, func() ([]byte, error) { return call.Run(handle) })
 	})
+	if err == nil {
+		keepCallbacks()
+	}
 	if err != nil && !foundFinished(err) && r.database.Valid {
 		s.restoreDatabase(r.database.String)
 	}

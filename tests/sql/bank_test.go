@@ -221,7 +221,7 @@ func (b *bank) awaitBlocked(table string) {
 	})
 }
 
-func requireDeadLetters(t *testing.T, q *queue, reasons ...error) {
+func requireDeadLetters(t testing.TB, q *queue, reasons ...error) {
 	t.Helper()
 	letters := q.deadLetters()
 	require.Len(t, letters, len(reasons))

@@ -358,16 +358,15 @@ func TestReadingTransactionLeavesTheWritesOfAMessagesOwnTx(t *testing.T) {
 	})
 }
 
-func TestJoinWarnsOnceOfASharedSnapshotAndOfASessionLock(t *testing.T) {
+func TestJoinWarnsOnceOfASharedSnapshot(t *testing.T) {
 	onEach(t, []sqlinbox.Dialect{sqlinbox.MySQL}, func(t *testing.T, b *bank) {
 		for level, snapshots := range map[sql.IsolationLevel]int{sql.LevelDefault: 1, sql.LevelReadCommitted: 0} {
 			var logs lockedbuffer.Buffer
 			j := b.join(false, sqlinbox.WithIsolation(level), sqlinbox.WithLogger(slog.New(slog.NewTextHandler(&logs, nil))))
 			for range 2 {
-				j.requireCommit(func(ctx context.Context) error { return j.repository.exec(ctx, "DO GET_LOCK(DATABASE(), 0)") })
+				j.requireCommit(func(ctx context.Context) error { return j.repository.exec(ctx, "DO 1") })
 			}
 			require.Equal(t, snapshots, strings.Count(logs.String(), "read one snapshot"))
-			require.Equal(t, 1, strings.Count(logs.String(), "session lock"))
 		}
 	})
 }

@@ -20,10 +20,12 @@ func MarkJoined(pool *sql.DB) {
 	}
 }
 
-// IsJoined reports whether MarkJoined was called for pool.
-func IsJoined(pool *sql.DB) bool {
-	_, joined := joinedPools.Load(weak.Make(pool))
-	return joined
+// HasJoinedPools reports whether MarkJoined was called for any pool that still exists.
+func HasJoinedPools() bool {
+	for range joinedPools.Range {
+		return true
+	}
+	return false
 }
 
 // SetPoolOf records that joined stands for pool.

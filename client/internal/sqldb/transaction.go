@@ -7,6 +7,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -23,18 +24,23 @@ const (
 
 // DB is a database of a known dialect.
 type DB struct {
-	Pool    *sql.DB
-	Dialect string
-	Op      string // names the caller in errors
-	stalls  *stalls
-	warned  *sync.Map
+	Pool       *sql.DB
+	Dialect    string
+	Op         string // names the caller in errors
+	stalls     *stalls
+	warned     *sync.Map
+	identities *identities
 }
 
 // New returns the database of one inbox or outbox.
 func New(pool *sql.DB, dialect, op string, logger *slog.Logger) DB {
 	pool = PoolOf(pool)
-	return DB{Pool: pool, Dialect: dialect, Op: op, stalls: &stalls{pool: pool, logger: logger}, warned: new(sync.Map)}
+	return DB{Pool: pool, Dialect: dialect, Op: op, stalls: &stalls{pool: pool, logger: logger}, warned: new(sync.Map),
+		identities: new(identities)}
 }
+
+// Warn logs a formatted warning.
+func (d DB) Warn(format string, args ...any) { d.stalls.logger.Warn(fmt.Sprintf(format, args...)) }
 
 // WarnOnce logs a warning about the application's code, which would otherwise recur with every handler.
 func (d DB) WarnOnce(warning string) {

@@ -57,6 +57,7 @@ type conn struct {
 	*connector
 	scope    *Scope    // of the latest statement, so that a *sql.Conn stays in one session
 	real     *sql.Conn // taken by the first statement outside a handler
+	unjoined *Session  // of the statements outside a handler's transaction
 	prepared map[*sql.Stmt]bool
 
 	// One of these is set during the application's transaction.
@@ -87,13 +88,20 @@ func (c *conn) run(ctx context.Context, f func(context.Context, session) (Reader
 	case c.savepoint != nil:
 		return c.savepoint.Run(ctx, inHandler, text...)
 	case c.tx != nil:
-		if err := c.checkNoHandler(ctx); err != nil {
+		if err := c.checkNoHandler(ctx, text); err != nil {
+			return err
+		}
+		if err := c.unjoined.CheckEscape(ctx, c.scanRow, text...); err != nil {
 			return err
 		}
 		_, err := f(ctx, c.tx)
 		return err
 	}
-	if joined, err := c.within(ctx, func(s *Scope) error { return s.Run(ctx, inHandler, text...) }); joined {
+	if joined, err := c.within(ctx, text, func(s *Scope) error { return s.Run(ctx, inHandler, text...) }); joined {
+		return err
+	}
+	// This precedes the wait for a connection, because the handler may hold the only one.
+	if err := c.unjoined.CheckEscape(ctx, c.scanRow, text...); err != nil {
 		return err
 	}
 	return c.onPool(ctx, func() error {
@@ -102,20 +110,32 @@ func (c *conn) run(ctx context.Context, f func(context.Context, session) (Reader
 	})
 }
 
-func (c *conn) within(ctx context.Context, f func(*Scope) error) (joined bool, err error) {
+// scanRow implements [sqldb.RowQuery] for the session of the pool.
+func (c *conn) scanRow(ctx context.Context, query string, columns ...any) error {
+	if c.tx != nil {
+		return c.tx.QueryRowContext(ctx, query).Scan(columns...)
+	}
+	return c.onPool(ctx, func() error { return c.real.QueryRowContext(ctx, query).Scan(columns...) })
+}
+
+// within is like [Within]. If it returns false, c.unjoined is set.
+func (c *conn) within(ctx context.Context, text []string, f func(*Scope) error) (joined bool, err error) {
 	if c.real != nil {
-		err := c.checkNoHandler(ctx)
+		err := c.checkNoHandler(ctx, text)
 		return err != nil, err
 	}
 	if s := find(ctx, c.pool); s != nil {
 		c.scope = s
 	}
-	return c.scope.within(ctx, f)
+	if joined, err = c.scope.within(ctx, f); !joined {
+		c.unjoined = NewSession(ctx, c.pool)
+	}
+	return joined, err
 }
 
 // checkNoHandler is for a transaction or *sql.Conn that has a session of the pool. A handler's statement
 // would commit on its own there, and would lack that session's state in the handler's transaction.
-func (c *conn) checkNoHandler(ctx context.Context) error {
+func (c *conn) checkNoHandler(ctx context.Context, text []string) error {
 	s := find(ctx, c.pool)
 	switch {
 	case s == nil:
@@ -123,8 +143,7 @@ func (c *conn) checkNoHandler(ctx context.Context) error {
 	case s.hasLeft():
 		return s.awaitCommit(ctx)
 	}
-	return Failure(nil, "the statement has a handler's context, but its transaction or Conn was started without it; "+
-		"pass that context to BeginTx and to every statement, or use the pool itself")
+	return s.reject(writeInForeignSession, text)
 }
 
 // onPool calls f with c.real set. The pool itself would end its retries with a new connection, which
@@ -133,7 +152,6 @@ func (c *conn) onPool(ctx context.Context, f func() error) (err error) {
 	if c.real != nil {
 		return f()
 	}
-	noteEscape(ctx, c.pool)
 	for retries := 0; ; retries++ {
 		if c.real, err = c.pool.Conn(ctx); err != nil {
 			return err
@@ -141,7 +159,9 @@ func (c *conn) onPool(ctx context.Context, f func() error) (err error) {
 		if err = f(); !errors.Is(err, driver.ErrBadConn) || retries == idleConns || c.pool.Stats().Idle == 0 {
 			return err
 		}
+		unjoined := c.unjoined
 		c.release()
+		c.unjoined = unjoined
 	}
 }
 
@@ -204,7 +224,7 @@ func (c *conn) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx
 
 func (c *conn) begin(ctx, lifetime context.Context, options driver.TxOptions) error {
 	level := sql.IsolationLevel(options.Isolation)
-	if joined, err := c.within(ctx, func(s *Scope) (err error) {
+	if joined, err := c.within(ctx, nil, func(s *Scope) (err error) {
 		c.savepoint, err = s.Begin(ctx, lifetime, level)
 		return err
 	}); joined {

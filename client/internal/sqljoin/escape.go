@@ -1,40 +1,93 @@
 package sqljoin
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
-	"sync/atomic"
+	"fmt"
+	"slices"
 
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
-const escapeWarning = "a handler of Once has used a joined pool, which does not join the transaction of Once: " +
-	"its writes commit before the key and can repeat, and even its reads need a second connection, so they can " +
-	"deadlock a full pool; use only the handler's transaction, or call Process instead of both BeginTx and Once"
+// The reasons to refuse a handler's statement.
+const (
+	writeInOnce = "a handler of Once cannot write through a joined pool, because the write would commit without " +
+		"the key and could repeat; use the handler's transaction, call Process instead of both BeginTx and Once, " +
+		"or use the pool itself for a write that is meant to be separate"
+	writeInSecondPool = "a handler cannot write through a joined pool that has the inbox's database but another " +
+		"*sql.DB, because the write would commit without the key and could repeat; call sql.Open or " +
+		"stdlib.OpenDBFromPool once, and pass that *sql.DB to both sqlinbox.Open and Join, or use the pool itself " +
+		"for a write that is meant to be separate"
+	writeInForeignSession = "the statement has a handler's context, but its transaction or Conn was started without " +
+		"it; pass that context to BeginTx and to every statement, or use the pool itself"
+	statementInAdapt = "a handler of kvpgx.Adapt must use its pgx.Tx; for a joined pool, omit Adapt"
+	sessionLock      = "a handler cannot take a session lock, because it would release the lock before the commit, " +
+		"or not at all after an error; lock rows with SELECT ... FOR UPDATE, use pg_advisory_xact_lock on " +
+		"PostgreSQL, or take the lock on a connection of the pool itself if it guards something outside the database"
+)
 
-// unjoinable is a handler whose transaction belongs to its caller, so that a joined pool cannot find it.
-type unjoinable struct {
-	db       sqldb.DB
-	returned atomic.Bool
+// Session is a joined pool's use of the pool itself, for a statement, a transaction or a connection.
+// What runs there commits independently of any handler.
+type Session struct {
+	pool    *sql.DB
+	begunIn *Call // for statements whose own context has no handler
 }
 
-type unjoinableKey struct{ pool *sql.DB }
-
-// WarnOfEscapes calls a handler of Once. It logs a warning if a statement with the handler's context
-// goes through a joined pool to the pool of db, before the handler has returned.
-func WarnOfEscapes(ctx context.Context, db sqldb.DB, h func(context.Context) ([]byte, error)) ([]byte, error) {
-	if !sqldb.IsJoined(db.Pool) {
-		return h(ctx) // The handler may depend on the type of its caller's context.
-	}
-	handler := &unjoinable{db: db}
-	defer handler.returned.Store(true)
-	return h(context.WithValue(ctx, unjoinableKey{db.Pool}, handler))
+// NewSession returns a session that begins with ctx.
+func NewSession(ctx context.Context, pool *sql.DB) *Session {
+	return &Session{pool: pool, begunIn: callOf(ctx)}
 }
 
-// noteEscape is called for a statement that is about to take a connection of its own from pool.
-func noteEscape(ctx context.Context, pool *sql.DB) {
-	handler, ok := ctx.Value(unjoinableKey{pool}).(*unjoinable)
-	if ok && !handler.returned.Load() {
-		handler.db.WarnOnce(escapeWarning)
+// BeganInHandler reports whether the context of [NewSession] belonged to a handler.
+func (s *Session) BeganInHandler() bool { return s.begunIn != nil }
+
+// CheckEscape precedes statements in the session, and refuses a running handler's write to its inbox's
+// database. It calls query only if it must find out which database the session has.
+func (s *Session) CheckEscape(ctx context.Context, query sqldb.RowQuery, text ...string) error {
+	innermost := callOf(ctx)
+	if innermost == nil {
+		innermost = s.begunIn
 	}
+	var refusal error
+	for c := innermost; c != nil; c = c.enclosing {
+		if c.admit(s) || !slices.ContainsFunc(text, evidentlyWrites) {
+			continue
+		}
+		reason, err := s.reasonToRefuse(ctx, c.db, query, text)
+		if err != nil {
+			return err
+		}
+		if reason != "" {
+			refusal = cmp.Or(refusal, c.refuse(reason))
+		}
+	}
+	return refusal
+}
+
+// reasonToRefuse returns "" for a write to another database than db.
+func (s *Session) reasonToRefuse(ctx context.Context, db sqldb.DB, query sqldb.RowQuery, text []string) (string, error) {
+	reason := writeInOnce // In any other handler, the statement would have joined.
+	if s.pool != db.Pool {
+		shared, err := db.SharesDatabase(ctx, s.pool, query)
+		if err != nil {
+			return "", fmt.Errorf("checking whether a joined pool has the database of the handler's inbox: %w", err)
+		}
+		if !shared {
+			return "", nil
+		}
+		reason = writeInSecondPool
+	}
+	if takesSessionLock(db.Dialect, text) {
+		return sessionLock, nil
+	}
+	return reason, nil
+}
+
+// reject returns the error for statements that cannot run in s. A write also fails the attempt.
+func (s *Scope) reject(reason string, text []string) error {
+	if slices.ContainsFunc(text, evidentlyWrites) {
+		return s.call.refuse(reason)
+	}
+	return Failure(nil, "%s", reason)
 }

@@ -13,6 +13,8 @@ import (
 // errgroup fails. Drivers close the connection of an interrupted statement, which fails the request.
 const cancelDelay = time.Second
 
+var errReserved = Failure(nil, statementInAdapt)
+
 // Action runs a statement on the transaction's connection. A query returns its rows.
 type Action func(ctx context.Context, t *Tx) (Reader, error)
 
@@ -29,7 +31,10 @@ func (s *Scope) Run(ctx context.Context, f Action, text ...string) error {
 }
 
 func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string) error {
-	if err := s.takeIsolatedTurn(ctx, in, text); err != nil {
+	switch err := s.takeIsolatedTurn(ctx, in, text); {
+	case err == errReserved:
+		return s.reject(statementInAdapt, text)
+	case err != nil:
 		return err
 	}
 	defer s.endTurn()
@@ -37,9 +42,8 @@ func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string)
 		s.abort()
 		return Failure(sql.ErrTxDone, "a handler must not run ROLLBACK; to roll back, let the handler fail")
 	}
-	if slices.ContainsFunc(text, takesSessionLock) {
-		s.db.WarnOnce("a handler has taken a session lock, which it releases before the commit, or not at all after " +
-			"an error; lock rows or use pg_advisory_xact_lock instead")
+	if takesSessionLock(s.db.Dialect, text) {
+		return s.call.refuse(sessionLock)
 	}
 	if err := in.create(); err != nil {
 		return err
@@ -86,7 +90,7 @@ func (s *Scope) prepare(ctx context.Context) error {
 	case s.handling.Err() != nil:
 		return s.handling.Err()
 	case s.reserved.Load():
-		return Failure(nil, "a handler of kvpgx.Adapt must use its pgx.Tx; for a joined pool, omit Adapt")
+		return errReserved
 	}
 	if err := s.bufferRows(); err != nil && s.db.Dialect != sqldb.SQLite { // SQLite can leave them open.
 		return err

@@ -16,6 +16,7 @@ var ErrLostWrite = errors.New("the rollback of one of the handler's transactions
 // Scope is one handler's use of a transaction. Nested mountings of the middleware have one each.
 type Scope struct {
 	*Tx
+	call     *Call
 	outer    *Scope          // the enclosing scope of the same transaction
 	previous *Scope          // the enclosing scope on any pool
 	handling context.Context // interrupts the scope's statements
@@ -41,6 +42,7 @@ func (s *Scope) Nest(ctx, handling context.Context) (context.Context, *Scope) {
 
 func (s *Scope) addTo(ctx context.Context) (context.Context, *Scope) {
 	s.left, s.queue, s.previous = make(chan struct{}), make(chan struct{}, 1), innermost(ctx)
+	ctx, s.call = newCall(ctx, s.db, running)
 	return context.WithValue(ctx, scopeKey{}, s), s
 }
 
@@ -58,29 +60,37 @@ func find(ctx context.Context, pool *sql.DB) *Scope {
 }
 
 // Pin copies the current scopes of one context into another, so that no later lookup reaches a
-// *gin.Context that another request has taken over.
+// *gin.Context that another request has taken over. The result belongs to no [Call].
 func Pin(to, from context.Context) context.Context {
+	to = context.WithValue(to, callKey{}, (*Call)(nil))
 	return context.WithValue(to, scopeKey{}, innermost(from))
 }
 
 // Used reports whether a statement has found the scope in its context.
 func (s *Scope) Used() bool { return s.used.Load() }
 
+// Refusal is like [Call.Refusal].
+func (s *Scope) Refusal() error { return s.call.Refusal() }
+
 // Leave follows a handler that has succeeded. It waits for a running statement, and rolls back the
 // savepoints that are still open, reporting whether they had changes. An error must prevent the commit.
 func (s *Scope) Leave() (undone bool, err error) {
 	close(s.left)
+	s.call.enter(returned)
 	s.turn <- struct{}{}
 	defer s.endTurn()
 	if err := s.bufferRows(); err != nil {
 		s.reader.fail(err)
 	}
 	undone = s.undo(func(p *Savepoint) bool { return p.scope == s || p.isAbandoned() })
-	if s.lostWrite {
-		s.failed.Store(true)
-		return undone, ErrLostWrite
+	err = s.Refusal()
+	if err == nil && s.lostWrite {
+		err = ErrLostWrite
 	}
-	return undone, nil
+	if err != nil {
+		s.failed.Store(true)
+	}
+	return undone, err
 }
 
 // Abandon replaces Leave for a handler that has failed. running is nil if the handler has returned,
@@ -113,11 +123,7 @@ func (s *Scope) hasLeft() bool {
 // Within calls f with the scope that ctx carries for pool. If it returns false, the statement has not
 // run and belongs on the pool.
 func Within(ctx context.Context, pool *sql.DB, f func(*Scope) error) (joined bool, err error) {
-	joined, err = find(ctx, pool).within(ctx, f)
-	if !joined {
-		noteEscape(ctx, pool)
-	}
-	return joined, err
+	return find(ctx, pool).within(ctx, f)
 }
 
 // InHandler reports whether ctx carries a transaction on pool whose handler is still running.
@@ -173,11 +179,15 @@ func Reserve(ctx context.Context, tx *sql.Tx, f func(*Tx) error) (found bool, er
 	return true, f(t)
 }
 
+// IsReserved reports whether [Reserve] makes joined statements fail.
+func (t *Tx) IsReserved() bool { return t.reserved.Load() }
+
 type txKey struct{ tx *sql.Tx }
 
 // Call runs a message's handler in a scope, and returns the results of both h and [Scope.Leave]. The
 // handler also has the *sql.Tx itself.
 func (t *Tx) Call(ctx, handling context.Context, h func(context.Context) error) (undone bool, err error) {
+	ctx = WithCallbacks(ctx, &t.afterCommit)
 	ctx, s := t.Enter(context.WithValue(ctx, txKey{t.tx}, t), handling)
 	defer func() {
 		if !s.hasLeft() {
@@ -185,7 +195,7 @@ func (t *Tx) Call(ctx, handling context.Context, h func(context.Context) error) 
 		}
 	}()
 	if err := h(ctx); err != nil {
-		return false, err
+		return false, s.call.explain(err)
 	}
 	return s.Leave()
 }

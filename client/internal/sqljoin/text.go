@@ -43,11 +43,6 @@ func endsTransaction(statement string) bool {
 	return rollsBack.MatchString(statement) && !rollsBackTo.MatchString(statement)
 }
 
-func takesSessionLock(statement string) bool {
-	return strings.Contains(statement, "advisory_lock(") || strings.Contains(statement, "GET_LOCK(") ||
-		strings.Contains(statement, "get_lock(")
-}
-
 // isWrite errs on the side of a read, because a query that waits needlessly can deadlock its handler.
 // An unknown function counts only where a stored one is called: without a table, or in its place.
 func isWrite(statement string) bool {

@@ -20,8 +20,9 @@ type Tx struct {
 	// chosen is the inbox's option, and isolation also the database's default once that is known.
 	chosen sql.IsolationLevel
 
-	ended     chan struct{}
-	committed bool // final once ended is closed
+	ended       chan struct{}
+	committed   bool      // final once ended is closed
+	afterCommit Callbacks // of a message's handler
 
 	buffered atomic.Int64 // the bytes in all cursors
 	reserved atomic.Bool  // see Reserve
@@ -43,13 +44,17 @@ type Tx struct {
 // New returns the shared form of tx. Call End after the commit or rollback.
 func New(db sqldb.DB, conn *sql.Conn, tx *sql.Tx, isolation sql.IsolationLevel) *Tx {
 	return &Tx{db: db, conn: conn, tx: tx, chosen: isolation, isolation: isolation,
-		ended: make(chan struct{}), turn: make(chan struct{}, 1)}
+		afterCommit: Callbacks{Warn: db.Warn}, ended: make(chan struct{}), turn: make(chan struct{}, 1)}
 }
 
-// End reports the outcome to the statements that have outlived their handler.
+// End reports the outcome to the statements that have outlived their handler, and runs a message's
+// callbacks after a commit. They may need the connection, so release it first.
 func (t *Tx) End(committed bool) {
 	t.committed = committed
 	close(t.ended)
+	if committed {
+		t.afterCommit.Run()
+	}
 }
 
 // Raw is like [sql.Conn.Raw]. A panic in f leaves the connection open, because closing it would wait

@@ -1,0 +1,53 @@
+package sqljoin
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/kvonce/kvonce/client/internal/sqldb"
+)
+
+func TestOnlyEvidentWritesAreRefused(t *testing.T) {
+	for statement, writes := range map[string]bool{
+		"-- name: Add :exec\nINSERT INTO a VALUES (1)":           true,
+		"WITH b AS (DELETE FROM a RETURNING id) SELECT * FROM b": true,
+		"SELECT credit(1)":                       true,
+		"SET LOCAL role = a; UPDATE b SET c = 1": true,
+		Unknown:                                  true,
+		"SELECT trim(a) FROM b FOR UPDATE;":      false,
+		"WITH b AS (SELECT 'insert into c; delete d') SELECT * FROM b":    false,
+		"WITH b AS (SELECT 1) /* do not DELETE FROM c */ SELECT a FROM b": false,
+		"SET TRANSACTION READ ONLY":                                       false,
+		"SHOW search_path":                                                false,
+	} {
+		assert.Equal(t, writes, evidentlyWrites(statement), statement)
+	}
+}
+
+func TestSessionLocksAreRecognizedOutsideQuotesAndComments(t *testing.T) {
+	for dialect, statements := range map[string]map[string]bool{
+		sqldb.Postgres: {
+			"SELECT PG_ADVISORY_LOCK ($1)":                           true,
+			`SELECT 'a\', pg_catalog.pg_try_advisory_lock(1), 'b'`:   true,
+			"SELECT pg_advisory_lock_shared($1, $2)":                 true,
+			"DO $$ BEGIN PERFORM pg_advisory_lock(1); END $$":        true,
+			"SELECT pg_advisory_xact_lock(1), pg_advisory_unlock(1)": false,
+			"SELECT get_lock(1) -- not pg_advisory_lock(1)":          false,
+			`SELECT 'it''s #1: pg_advisory_lock(1)'`:                 false,
+			`SELECT E'it\'s pg_advisory_lock(1)'`:                    false,
+			"SELECT $a$ pg_advisory_lock(1) $a$":                     false,
+		},
+		sqldb.MySQL: {
+			"DO Get_Lock('a', 0)":                        true,
+			`SELECT 'it\'s', GET_LOCK('a', 0)`:           true,
+			`SELECT 'it\'s GET_LOCK(a)', "GET_LOCK(b)"`:  false,
+			"SELECT budget_lock(1) # not GET_LOCK(1, 0)": false,
+		},
+		sqldb.SQLite: {"SELECT get_lock(1)": false},
+	} {
+		for statement, locks := range statements {
+			assert.Equal(t, locks, takesSessionLock(dialect, []string{statement}), statement)
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package integration
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"database/sql/driver"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/kvpgx"
+	"github.com/kvonce/kvonce/client/sqlidempotent"
+	"github.com/kvonce/kvonce/client/sqlinbox"
+	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
+)
+
+const remedyForSecondPool = "pass that *sql.DB to both"
+
+// requireRefusal runs f in each kind of handler of an inbox on pool, and ignores the error of f.
+func (b *bank) requireRefusal(pool *sql.DB, remedy string, f func(context.Context) error) {
+	b.t.Helper()
+	var logs lockedbuffer.Buffer
+	inbox, handler := b.openOn(pool, logTo(&logs), noFailures), withRepositories(ignoringError(f))
+
+	_, err := inbox.Process(b.t.Context(), payment(0), handler)
+	require.ErrorContains(b.t, err, remedy)
+	require.Equal(b.t, consume.NotApplied, consume.OutcomeOf(err))
+
+	for _, respond := range []http.Handler{responding(ignoringError(f)), responding(f)} {
+		e := b.serve(middlewareOn(inbox).Wrap(respond))
+		require.GreaterOrEqual(b.t, e.post(payment(0)).status, http.StatusBadRequest)
+		require.Contains(b.t, e.logs.String(), remedy)
+	}
+	require.Zero(b.t, b.rows("messages"))
+
+	q := b.consume(inbox, newQueue(payment(0)), handler)
+	requireDeadLetters(b.t, q, consume.ErrAttemptsExhausted)
+	require.Contains(b.t, logs.String(), remedy)
+	b.requireBalances()
+}
+
+// Both pools have one connection, so asking for a second one would never end.
+func TestWriteThroughASecondJoinedPoolFails(t *testing.T) {
+	test := func(t *testing.T, second *joinedBank) {
+		pool := second.poolOf(1)
+		inbox := second.openOn(pool)
+		for name, write := range writesOf(second) {
+			_, err := second.openOn(pool).Process(t.Context(), payment(0), withRepositories(write))
+			require.ErrorContains(t, err, remedyForSecondPool, name)
+			_, err = second.once(inbox, payment(0), withRepositories(ignoringError(write)))
+			require.ErrorContains(t, err, remedyForSecondPool, name)
+		}
+		second.requireRefusal(pool, remedyForSecondPool, writesOf(second)["statement"])
+	}
+	onEach(t, allDialects, func(t *testing.T, b *bank) { test(t, b.impatiently().join(false)) })
+	t.Run("pgx", func(t *testing.T) { onNativeJoin(t, test) })
+}
+
+func TestBatchThatWritesThroughASecondDatabaseOfOnePgxPoolFails(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		pool, err := pgxpool.NewWithConfig(t.Context(), b.poolConfig("pool_max_conns=8"))
+		require.NoError(t, err)
+		t.Cleanup(pool.Close)
+		inbox := b.openOn(b.closing(stdlib.OpenDBFromPool(pool)), noFailures)
+		joined := repositoryOfPgx(kvpgx.Join(pool, b.closing(stdlib.OpenDBFromPool(pool))))
+		q := b.consumeTogether(inbox, creditAll(func(ctx context.Context, _ *sql.Tx, _ []consume.Message) error {
+			_ = joined.credit(ctx, accounts-1)
+			return nil
+		}), payments(2)...)
+		requireDeadLetters(t, q.queue, consume.ErrAttemptsExhausted, consume.ErrAttemptsExhausted)
+		b.requireBalances()
+	})
+}
+
+func TestSecondJoinedPoolAcceptsReadsAndUnrelatedWrites(t *testing.T) {
+	onEachJoin(t, serverDialects, func(t *testing.T, second *joinedBank) {
+		_, err := second.bank.open().Process(t.Context(), payment(0), withRepositories(func(ctx context.Context) error {
+			require.NoError(t, repositoryOfSQL(second.pool).credit(ctx, 0), "the pool itself")
+			require.NoError(t, second.credit(t.Context(), 1), "an unrelated request")
+			_, err := second.read(ctx, allAccounts)
+			return err
+		}))
+		require.NoError(t, err)
+		second.requireBalances(payments(2)...)
+	})
+}
+
+// The handler holds its pool's only connection, and has open rows on it.
+func TestJoinedPoolOfAnotherDatabaseAcceptsWrites(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		inbox := b.openOn(b.poolOf(1))
+		for i, dialect := range []sqlinbox.Dialect{b.Dialect, sqlinbox.Postgres} {
+			other := &bank{database: newDatabase(t, dialect, sharedServers[dialect])}
+			other.createAccounts(accounts)
+			joined := &joinedBank{bank: other, repository: repositoryOfSQL(b.closing(sqlidempotent.Join(other.poolOf(1))))}
+			_, err := inbox.Process(t.Context(), payment(i), func(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
+				err := repositoryOfSQL(tx).each(ctx, allAccounts+" LIMIT 2", func(string) error {
+					return joined.open(ctx, 0).commit()
+				})
+				require.NoError(t, err)
+				return credit(ctx, tx, m)
+			})
+			require.NoError(t, err)
+			other.requireBalances(payment(0), payment(0))
+		}
+		b.requireBalances(payments(2)...)
+	})
+}
+
+// The identity that the inbox has recorded is outdated, as it would be after a restart of the server.
+func TestSecondJoinedPoolIsComparedWithTheInboxsCurrentSession(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		settings := b.poolConfig("pool_max_conns=4")
+		settings.ConnConfig.RuntimeParams["search_path"] = b.Name + "," + b.Name + "_later"
+		pool := b.closing(stdlib.OpenDB(*settings.ConnConfig))
+		second := repositoryOfSQL(b.closing(sqlidempotent.Join(b.closing(stdlib.OpenDB(*settings.ConnConfig)))))
+		inbox := b.openOn(pool)
+		b.exec("CREATE SCHEMA " + b.Name + "_later")
+		b.await("the refusal", func() bool { // On a slow machine, the first write may not wait for the verdict.
+			m := consume.Message{Key: rand.Text()}
+			_, err := inbox.Process(t.Context(), m, withRepositories(func(ctx context.Context) error { return second.credit(ctx, 0) }))
+			return err != nil && strings.Contains(err.Error(), remedyForSecondPool)
+		})
+	})
+}
+
+// unreachable fails to connect while down is set.
+type unreachable struct {
+	driver.Connector
+	down atomic.Bool
+}
+
+func (u *unreachable) Connect(ctx context.Context) (driver.Conn, error) {
+	if u.down.Load() {
+		return nil, errDeclined
+	}
+	return u.Connector.Connect(ctx)
+}
+
+func TestFailedComparisonOfASecondJoinedPoolIsNoVerdict(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		connector, err := b.impatiently().connector()
+		require.NoError(t, err)
+		server := &unreachable{Connector: connector}
+		second := repositoryOfSQL(b.closing(sqlidempotent.Join(b.closing(sql.OpenDB(server)))))
+		inbox, write := b.open(), withRepositories(func(ctx context.Context) error { return second.credit(ctx, 0) })
+
+		server.down.Store(true)
+		_, err = inbox.Process(t.Context(), payment(0), write)
+		require.ErrorIs(t, err, errDeclined)
+		server.down.Store(false)
+		_, err = inbox.Process(t.Context(), payment(0), write)
+		require.ErrorContains(t, err, remedyForSecondPool)
+	})
+}

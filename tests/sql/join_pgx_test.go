@@ -92,7 +92,8 @@ func TestPgxJoinClosesTheConnectionOfAStuckHandler(t *testing.T) {
 func TestPgxAdaptRejectsJoinedStatementsInsteadOfWaiting(t *testing.T) {
 	onNativeJoin(t, func(t *testing.T, j *joinedBank) {
 		h := kvpgx.Adapt(func(ctx context.Context, tx pgx.Tx, _ consume.Message) ([]byte, error) {
-			assert.ErrorContains(t, j.credit(ctx, 1), "omit Adapt")
+			_, err := j.read(ctx, allAccounts)
+			assert.ErrorContains(t, err, "omit Adapt")
 			return nil, repositoryOfPgx(tx).credit(ctx, 0)
 		})
 		j.consume(j.keys.Inbox, newQueue(payment(0)), func(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {

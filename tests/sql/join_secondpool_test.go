@@ -92,17 +92,25 @@ func TestSecondJoinedPoolAcceptsReadsAndUnrelatedWrites(t *testing.T) {
 	})
 }
 
+// otherBank has its own schema, database or file.
+func (b *bank) otherBank(dialect sqlinbox.Dialect) *bank {
+	other := &bank{database: newDatabase(b.t, dialect, sharedServers[dialect]), decisions: map[string]int{}}
+	require.NoError(b.t, sqlinbox.CreateSchema(b.t.Context(), other.db, dialect))
+	other.createAccounts(accounts)
+	return other
+}
+
 // The handler holds its pool's only connection, and has open rows on it.
 func TestJoinedPoolOfAnotherDatabaseAcceptsWrites(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		inbox := b.openOn(b.poolOf(1))
-		for i, dialect := range []sqlinbox.Dialect{b.Dialect, sqlinbox.Postgres} {
-			other := &bank{database: newDatabase(t, dialect, sharedServers[dialect])}
-			other.createAccounts(accounts)
-			joined := &joinedBank{bank: other, repository: repositoryOfSQL(b.closing(sqlidempotent.Join(other.poolOf(1))))}
+		// A query in MySQL's dialect would abort the other pool's transaction on PostgreSQL.
+		otherDialect := sqlinbox.Dialect(choose(b.Dialect == sqlinbox.MySQL, string(sqlinbox.Postgres), string(sqlinbox.SQLite)))
+		for i, dialect := range []sqlinbox.Dialect{b.Dialect, otherDialect} {
+			other := b.otherBank(dialect).join(false)
 			_, err := inbox.Process(t.Context(), payment(i), func(ctx context.Context, tx *sql.Tx, m consume.Message) ([]byte, error) {
 				err := repositoryOfSQL(tx).each(ctx, allAccounts+" LIMIT 2", func(string) error {
-					return joined.open(ctx, 0).commit()
+					return other.open(ctx, 0).commit()
 				})
 				require.NoError(t, err)
 				return credit(ctx, tx, m)

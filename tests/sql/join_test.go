@@ -57,7 +57,8 @@ func TestJoinUsesThePoolForSafeAndSkippedRequests(t *testing.T) {
 
 func TestJoinFindsItsOwnPoolAmongNestedMountings(t *testing.T) {
 	onEachJoin(t, serverDialects, func(t *testing.T, j *joinedBank) {
-		other, unmounted := j.join(j.native != nil), j.join(j.native != nil)
+		elsewhere := j.otherBank(j.Dialect)
+		other, unmounted := j.join(j.native != nil), elsewhere.join(j.native != nil)
 		webhook := j.keys
 		webhook.KeyFunc = keyFromBody
 		handler := other.keys.Wrap(webhook.Wrap(responding(func(ctx context.Context) error {
@@ -68,7 +69,8 @@ func TestJoinFindsItsOwnPoolAmongNestedMountings(t *testing.T) {
 			panic(http.ErrAbortHandler)
 		})))
 		require.Zero(t, e.putWithoutKey(payment(0)))
-		j.requireBalances(payment(1), payment(2))
+		j.requireBalances(payment(1))
+		elsewhere.requireBalances(payment(2))
 	})
 }
 

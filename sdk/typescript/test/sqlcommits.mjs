@@ -133,9 +133,10 @@ for (const [name, { receive, periodic }] of Object.entries(examples)) {
 
   test(`${name}: the example deletes expired keys`, async () => {
     await receive(JSON.stringify({ id: `expired in ${name}`, cents: 5 }));
-    await pool.query("UPDATE kvonce_inbox_messages SET expires_at = 0");
+    const expire = () => pool.query("UPDATE kvonce_inbox_messages SET expires_at = 0 WHERE state = 'done'");
+    assert.ok((await expire()).rowCount > 0);
     for (const run of periodic) await run();
-    assert.equal((await pool.query("SELECT FROM kvonce_inbox_messages")).rowCount, 0);
+    assert.equal((await expire()).rowCount, 0);
   });
 }
 

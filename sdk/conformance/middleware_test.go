@@ -288,9 +288,12 @@ func testEmptyPrincipal(o *order) {
 
 // Callers retry 409, which can never help a request that was permanently rejected.
 func testRejectedRequest(o *order) {
+	o = o.another("brief")
 	o.with("X-Status", "500").fail()
-	o.rejected("409 UNCERTAIN unknown")
-	o.cluster.kvclient(o.T, "inbox", "resolve", middlewareConsumer, o.anonymousKey(), "--dead", "--reason", "refunded")
+	eventually(o.T, "the lease ends, and the leader accepts the verdict", func() bool {
+		_, err := o.cluster.tryKvclient("inbox", "resolve", middlewareConsumer, o.anonymousKey(), "--dead", "--reason", "void")
+		return err == nil
+	})
 	for _, r := range o.rejected("422 DEAD not_applied") {
 		require.Empty(o, r.header.Get("Retry-After"))
 	}

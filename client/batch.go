@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -39,6 +40,7 @@ func (c *Consumer) ProcessBatch(ctx context.Context, items []BatchItem) []BatchR
 	for i := range items {
 		item := &items[i]
 		txn, err := item.Txn.message("process")
+		err = cmp.Or(err, checkKey("process", &item.Message))
 		e := batchEntry{&item.Message, &results[i], &kvoncev1.BatchMessage{MessageKey: []byte(item.Message.Key),
 			Process: c.processOf(&item.Message, txn, record{result: item.Result, failed: item.RecordFailed})}}
 		if err != nil || !size.add(c.name, e.pb) {

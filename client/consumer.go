@@ -87,7 +87,7 @@ func (c *Consumer) warningOnce(text string) func() {
 // without [RecordFailed], [ErrCompareFailed].
 func (c *Consumer) Process(ctx context.Context, m Message, t *Txn, options ...RecordOption) (Receipt, error) {
 	txn, err := t.message("process")
-	if err != nil {
+	if err = cmp.Or(err, checkKey("process", &m)); err != nil {
 		return Receipt{}, err
 	}
 	resp, err := c.process(ctx, &m, txn, recordOf(options))

@@ -56,6 +56,9 @@ type Grant struct {
 // The grant's context is derived from ctx. Finish with [Grant.Complete] or [Grant.Abandon]; if the
 // worker crashes, the lease expires.
 func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, error) {
+	if err := checkKey("begin", &m); err != nil {
+		return nil, nil, err
+	}
 	return c.acquire(ctx, m, false)
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/keycheck"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/internal/wire/codes"
@@ -175,4 +176,14 @@ func (r *inboxResponse) wantsPayload(m *Message) bool {
 // payloadLimit returns how many bytes of a body to send for a dead letter.
 func (r *inboxResponse) payloadLimit() int {
 	return int(min(r.result().GetPayloadLimit(), inboxlimits.PayloadBytes))
+}
+
+// checkKey applies the rules of [Message.Validate] that the cluster does not. It accepts such keys so
+// that operators can name the stored ones.
+func checkKey(op string, m *Message) error {
+	problem := keycheck.Problem(m.Key, m.Entity)
+	if problem == "" {
+		return nil
+	}
+	return &Error{Op: op, Code: wireCode(kvoncev1.Code_INVALID_ARGUMENT), Outcome: NotApplied, Message: problem}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/keycheck"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 )
@@ -42,7 +43,8 @@ type Message struct {
 }
 
 // Validate returns an error that matches [ErrInvalid] if no inbox would accept the message, because
-// it has no key, has a sequence number but no entity, or exceeds a limit.
+// it has no key, has a sequence number but no entity, or exceeds a limit. A key or entity is also
+// invalid if it is a placeholder such as "<nil>" or "null", or contains a rounded floating-point number.
 func (m *Message) Validate() error {
 	switch {
 	case m.Key == "":
@@ -56,6 +58,9 @@ func (m *Message) Validate() error {
 			len(m.Fingerprint), inboxlimits.FingerprintBytes))
 	case m.Entity == "" && m.Sequence != 0:
 		return invalidMessage("the message has a sequence number but no entity")
+	}
+	if problem := keycheck.Problem(m.Key, m.Entity); problem != "" {
+		return invalidMessage(problem)
 	}
 	return nil
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/kvonce/kvonce/client/internal/label"
 )
 
-// Retry readmits a rejected message, with no failures counted, so that [Inbox.Replay] or its next
-// delivery applies it. It returns [consume.ErrNotFound] if there is no such rejected message.
+// Retry readmits a rejected or discarded message, with no failures counted, so that [Inbox.Replay] or
+// its next delivery applies it. It returns [consume.ErrNotFound] if there is no such message.
 func (x *Inbox) Retry(ctx context.Context, key string) error {
-	return x.changeOne(ctx, "rejected", key, "release", x.rowID(key), stateDead)
+	return x.changeOne(ctx, "rejected or discarded", key, "retry", x.rowID(key))
 }
 
 // RetryAll readmits all of the consumer's rejected messages, and returns their number.
@@ -18,11 +18,11 @@ func (x *Inbox) RetryAll(ctx context.Context) (int64, error) {
 	return x.change(ctx, "release_all", []byte(x.consumer))
 }
 
-// Discard forgets a rejected or readmitted message, so that a corrected one can use its key. Until
-// that one is applied, a copy of the old message is new too, so remove it from the dead-letter
-// target before a replay. It returns [consume.ErrNotFound] if there is no such message.
+// Discard frees the key of a rejected or readmitted message for a corrected one, which must have
+// another fingerprint. The discarded message stays rejected for one retention, and [Inbox.RetryAll]
+// skips it. Discard returns [consume.ErrNotFound] if there is no such message.
 func (x *Inbox) Discard(ctx context.Context, key string) error {
-	return x.changeOne(ctx, "rejected or readmitted", key, "discard", x.rowID(key))
+	return x.changeOne(ctx, "rejected or readmitted", key, "discard", x.retention.Milliseconds(), x.rowID(key))
 }
 
 // ResolveApplied records that all changes of an uncertain message were made. Later deliveries are
@@ -36,7 +36,7 @@ func (x *Inbox) ResolveApplied(ctx context.Context, key string, result []byte) e
 // committed. The entity's sequence stays advanced, so earlier messages remain stale. It returns
 // [consume.ErrNotFound] if the message is not uncertain.
 func (x *Inbox) ResolveNotApplied(ctx context.Context, key string) error {
-	return x.changeOne(ctx, "uncertain", key, "release", x.rowID(key), statePending)
+	return x.changeOne(ctx, "uncertain", key, "release", x.rowID(key))
 }
 
 func (x *Inbox) changeOne(ctx context.Context, kind, key, statement string, args ...any) error {

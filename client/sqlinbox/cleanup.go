@@ -15,8 +15,15 @@ const (
 // number. Any number of processes may call it at the same time. Rejected and uncertain messages do
 // not expire. [Inbox.Run] calls Cleanup every minute. So do [Inbox.Process] while it gets
 // messages, and HTTP middleware while it gets writes.
+//
+// Cleanup also records this consumer's retention. After a raise, every cleanup extends the
+// consumer's older keys instead of deleting them.
 func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
 	if err := x.detectCitus(ctx); err != nil {
+		return 0, err
+	}
+	raises, err := x.recordRetention(ctx)
+	if err != nil {
 		return 0, err
 	}
 	// A backlog must not starve the handlers, so each batch is followed by a pause of its own
@@ -28,14 +35,14 @@ func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
 	for _, suffix := range tables {
 		for from := int64(math.MinInt64); ; {
 			start := time.Now()
-			batch, err := x.deleteBatch(ctx, suffix, from)
+			batch, err := x.deleteBatch(ctx, suffix, from, raises)
 			if err != nil {
 				return deleted, err
 			}
 			if deleted += batch.deleted; batch.found < cleanupBatch {
 				break
 			}
-			if from = batch.lastExpiry; batch.deleted == 0 { // Other transactions hold all of these rows.
+			if from = batch.lastExpiry; batch.deleted == 0 { // All of these rows were extended, or are locked.
 				from++
 			}
 			sleep(ctx, pauseFactor*time.Since(start))
@@ -47,7 +54,9 @@ func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
 type expiredBatch struct{ found, deleted, lastExpiry int64 }
 
 // deleteBatch uses two transactions, because SQLite does not wait for the write lock after a read.
-func (x *Inbox) deleteBatch(ctx context.Context, suffix string, from int64) (batch expiredBatch, err error) {
+func (x *Inbox) deleteBatch(
+	ctx context.Context, suffix string, from int64, raises []retentionRaise,
+) (batch expiredBatch, err error) {
 	// A connection that hangs must neither end the cleanup permanently nor go unnoticed.
 	ctx, cancel := context.WithTimeout(ctx, cleanupInterval)
 	defer cancel()
@@ -61,6 +70,11 @@ func (x *Inbox) deleteBatch(ctx context.Context, suffix string, from int64) (bat
 	err = x.housekeep(ctx, func(s session) (err error) {
 		if err := s.execOnCitus("limit_lock_waits"); err != nil {
 			return err
+		}
+		for _, raise := range raises {
+			if err := s.extendExpired(suffix, raise, from, batch.lastExpiry); err != nil {
+				return err
+			}
 		}
 		batch.deleted, err = s.querier.Exec(ctx, x.forTable(s.variant("cleanup"), suffix), from, batch.lastExpiry)
 		return x.db.Wrap(err)

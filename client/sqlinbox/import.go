@@ -18,7 +18,7 @@ import (
 //
 // Import checks all of its input before it changes anything. It never changes the state of a message
 // that the inbox has, and only raises an entity's sequence, so it is safe to repeat during a cut-over.
-// Later, it would restore the rejected messages that an operator has discarded. If the inbox has a key in
+// Later, it could restore a discarded message whose row has expired. If the inbox has a key in
 // another state, Import adds the other items and returns an error that matches consume.ErrConflict.
 // It waits for an unavailable database for about a minute.
 func (x *Inbox) Import(ctx context.Context, r io.Reader, options inboxfile.ImportOptions) (inboxfile.Report, error) {

@@ -55,7 +55,7 @@ func (r messageRow) compare(existing messageRow) transfer.Decision {
 		return transfer.Decision{Reason: inboxfile.Conflict}
 	case existing.finished() || existing.state == r.state:
 		return transfer.Decision{Found: true}
-	case existing.state == stateDead:
+	case existing.state == stateDead || existing.state == stateDiscarded:
 		return transfer.Decision{Reason: inboxfile.Dead}
 	}
 	return transfer.Decision{Reason: inboxfile.Unfinished}

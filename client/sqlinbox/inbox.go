@@ -77,7 +77,8 @@ func WithTablePrefix(prefix string) Option { return func(c *config) { c.prefix =
 func WithSchema(name string) Option { return func(c *config) { c.schemaName = name } }
 
 // WithRetention sets how long a message's key is retained, by the database's clock. A later
-// duplicate is applied again. An entity's sequence is retained twice as long.
+// duplicate is applied again. An entity's sequence is retained twice as long. Stored keys follow a
+// raise from this inbox's first [Inbox.Cleanup].
 func WithRetention(d time.Duration) Option { return func(c *config) { c.retention = d } }
 
 // WithIsolation sets the isolation level of the transactions that [Inbox.Run], [Inbox.Process] and

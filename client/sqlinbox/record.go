@@ -19,11 +19,12 @@ import (
 
 // States of a row in the messages table.
 const (
-	statePending  = "pending" // other transactions see it only if it was committed by mistake
-	stateDone     = "done"
-	stateStale    = "stale"
-	stateDead     = "dead"
-	stateReleased = "released" // readmitted by an operator
+	statePending   = "pending" // other transactions see it only if it was committed by mistake
+	stateDone      = "done"
+	stateStale     = "stale"
+	stateDead      = "dead"
+	stateReleased  = "released"  // readmitted by an operator
+	stateDiscarded = "discarded" // rejects its own fingerprint, and accepts any other
 )
 
 // pinnedMs is the retention of an entity that never expires.
@@ -131,6 +132,10 @@ func (s session) claim(r *record) error {
 	}
 	var found error
 	switch {
+	case state == stateDiscarded && !bytes.Equal(recorded, fingerprint):
+		return s.reclaim(r, token)
+	case state == stateDiscarded:
+		found = failure(codeDead, "an operator has discarded the message")
 	case !sameMessage(recorded, fingerprint):
 		found = failure(codeConflict, "a different message has the same key")
 	case state == stateReleased:
@@ -171,10 +176,10 @@ func foundFinished(err error) bool {
 		slices.Contains([]consume.Code{codeStale, codeConflict, codeDead, codeUncertain}, codeOf(err)))
 }
 
-// reclaim takes over a readmitted row. An uncertain attempt may have advanced the entity, which
-// must not make its own message stale.
+// reclaim takes over a readmitted or discarded row. An uncertain attempt may have advanced the
+// entity, which must not make its own message stale.
 func (s session) reclaim(r *record, previousToken []byte) error {
-	_, err := s.exec("reclaim", r.token, s.retention.Milliseconds(), r.id)
+	_, err := s.exec("reclaim", fingerprintOf(r.message), r.token, s.retention.Milliseconds(), r.id)
 	if err == nil && r.message.Entity != "" {
 		_, err = s.exec("reclaim_entity", r.token, s.rowID(r.message.Entity), previousToken)
 	}

@@ -128,6 +128,8 @@ func testTypeScriptSQL(t *testing.T, nodeDir string, env []string) {
 	p.nodeTest("sql.mjs")
 	p.write("sqlconsumer.mjs", doctest.Read(t, "sdk/typescript/test/sqlconsumer.mjs"))
 	p.nodeTest("sqlconsumer.mjs")
+	p.write("sqlrows.mjs", doctest.Read(t, "sdk/typescript/test/sqlrows.mjs"))
+	p.nodeTest("sqlrows.mjs")
 }
 
 // deliverer is a program that passes messages to one language's SQL inbox. Its function returns

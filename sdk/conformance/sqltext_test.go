@@ -30,7 +30,8 @@ var (
 		"check_engine", "check_exists", "check_durability", "check_found", "found_elsewhere", "other_schemas",
 		"has_keys", "lock_failures", "lock_failures_read", "count_failure", "delete_failures", "reject", "readmit",
 		"count_done", "count_retained", "import_keys", "import_keys_read", "import_keys_row", "find_expired",
-		"cleanup_citus", "limit_lock_waits", "is_distributed", "local_to_coordinator", "has_citus", "local_to_worker"}}
+		"cleanup_citus", "limit_lock_waits", "is_distributed", "local_to_coordinator", "has_citus", "local_to_worker",
+		"add_retention", "set_retention", "find_raises", "extend_expired"}}
 	outboxSQL = sharedSQL{"client/sqloutbox/sql/", []string{"statements.sql", "relay.sql"}, []string{
 		"schema", "add", "register", "unregister", "lease", "release", "configure", "delete", "fail",
 		"park", "owner", "has_index", "create_index", "due", "unordered", "keys", "skip", "oldest", "top", "load",

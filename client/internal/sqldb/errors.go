@@ -25,8 +25,9 @@ var errorPatterns = map[string]struct{ denied, misconfigured, transient *regexp.
 	MySQL: {
 		denied:        regexp.MustCompile(`Error (1044|1045|1142|1143|1227|1698)\b`),
 		misconfigured: regexp.MustCompile(`Error (1046|1049|1054|1064|1146|1665)\b`),
-		// Serialization, lock timeouts, deadlocks; resources; shutdowns; read-only replicas.
-		transient: regexp.MustCompile(`Error (1020|1205|1213|3572|1021|1040|1114|1053|1927|1290|1836)\b`),
+		// Serialization, lock timeouts, deadlocks, Group Replication's conflicts; resources; shutdowns;
+		// read-only replicas.
+		transient: regexp.MustCompile(`Error (1020|1205|1213|3572|3101|1021|1040|1114|1053|1927|1290|1792|1836)\b`),
 	},
 	SQLite: {
 		denied:        regexp.MustCompile(`readonly database|not authorized`),

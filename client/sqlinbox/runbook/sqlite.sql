@@ -20,16 +20,17 @@ WHERE state = 'stale' AND consumer = CAST('CONSUMER' AS BLOB) AND expires_at >= 
 SELECT COUNT(*) FROM kvonce_inbox_messages WHERE length(fingerprint) = 0
   AND consumer = CAST('CONSUMER' AS BLOB) AND message_key = CAST('MESSAGE_KEY' AS BLOB);
 
--- Retry a rejected message (Retry).
-UPDATE kvonce_inbox_messages SET state = 'released'
-WHERE id = x'ROW_ID' AND state = 'dead';
+-- Retry a rejected or discarded message (Retry).
+UPDATE kvonce_inbox_messages SET state = 'released', expires_at = NULL
+WHERE id = x'ROW_ID' AND state IN ('dead', 'discarded');
 
 -- Retry all of a consumer's rejected messages (RetryAll).
 UPDATE kvonce_inbox_messages SET state = 'released'
 WHERE expires_at IS NULL AND state = 'dead' AND consumer = CAST('CONSUMER' AS BLOB);
 
 -- Free a key for a corrected message (Discard).
-DELETE FROM kvonce_inbox_messages
+UPDATE kvonce_inbox_messages SET state = 'discarded',
+  expires_at = strftime('%s', 'now') * 1000 + 1209600000
 WHERE id = x'ROW_ID' AND state IN ('dead', 'released');
 
 -- Mark a rejected or readmitted message that you applied by hand.

@@ -42,8 +42,10 @@ SELECT token, state, fingerprint, result, DATABASE() FROM kvonce_inbox_messages 
 -- name: confirm mysql
 UPDATE kvonce_inbox_messages SET token = ? WHERE id = ?
 
+-- The fingerprint changes if a corrected message replaces a discarded one.
 -- name: reclaim
-UPDATE kvonce_inbox_messages SET state = 'pending', token = ?, result = NULL, expires_at = {now} + ? WHERE id = ?
+UPDATE kvonce_inbox_messages SET state = 'pending', fingerprint = ?, token = ?, result = NULL, expires_at = {now} + ?
+WHERE id = ?
 -- name: reclaim_entity
 UPDATE kvonce_inbox_entities SET token = ? WHERE id = ? AND token = ?
 
@@ -91,6 +93,44 @@ SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})
 (?, ?, ?, '', 'done', ?, ?, {now} + ?)
 -- name: import_keys_row mysql sqlite
 (?, ?, ?, X'', 'done', ?, ?, {now} + ?)
+
+-- A row stores its expiry, but not the retention that it was written with. So that stored rows follow a
+-- raise, each cleanup records its consumer's retention, which a client puts in place of {retention}.
+-- A consumer without such a record has had the default, 14 days.
+--
+-- The record is the consumer's row for the empty key in the failures table. It has the retention in
+-- "failures", the time of the last raise in "crashes", and what the older rows lack in "lost".
+-- name: add_retention postgres
+INSERT INTO kvonce_inbox_failures (id, consumer, message_key, failures, expires_at)
+SELECT ?, ?, '', 1209600000, {now} + 1209600000 WHERE {retention} <> 1209600000 ON CONFLICT (id) DO NOTHING
+-- name: add_retention mysql
+INSERT INTO kvonce_inbox_failures (id, consumer, message_key, failures, expires_at)
+SELECT ?, ?, X'', 1209600000, {now} + 1209600000 FROM DUAL WHERE {retention} <> 1209600000
+ON DUPLICATE KEY UPDATE failures = failures
+-- name: add_retention sqlite
+INSERT INTO kvonce_inbox_failures (id, consumer, message_key, failures, expires_at)
+SELECT ?, ?, X'', 1209600000, {now} + 1209600000 WHERE {retention} <> 1209600000 ON CONFLICT (id) DO NOTHING
+
+-- A raise ends when the entities from before it have expired. MySQL assigns from left to right, so each
+-- column is set only after its old value has been read.
+-- name: set_retention
+UPDATE kvonce_inbox_failures SET
+  lost = CASE WHEN lost > 0 AND crashes + 2 * failures > {now} THEN lost ELSE 0 END + {retention} - failures,
+  crashes = CASE WHEN {retention} > failures THEN {now} ELSE crashes END,
+  failures = {retention},
+  expires_at = {now} + {retention} + {retention} + 1209600000
+WHERE id = ?
+
+-- name: find_raises
+SELECT consumer, failures AS retention, crashes AS raised_at, lost AS extension
+FROM kvonce_inbox_failures WHERE length(message_key) = 0 AND lost > 0
+
+-- This runs before a batch is deleted, for the rows that expire within one retention of the raise. For
+-- entities, both that period and the extension count twice. The token is the retention in 16 decimal
+-- digits. It limits a row to one extension, even if two processes keep recording different retentions.
+-- name: extend_expired
+UPDATE {table} SET expires_at = expires_at + ?, token = ?
+WHERE expires_at BETWEEN ? AND ? AND consumer = ? AND token <> ? {keep}
 
 -- This counts the next batch of expired rows, and returns their last expiry, at which the following
 -- batch starts. Deleted rows stay in the index while an older snapshot exists, so starting each batch

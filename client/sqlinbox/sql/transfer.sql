@@ -47,7 +47,8 @@ VALUES {rows} ON DUPLICATE KEY UPDATE
 -- name: summarize
 SELECT state, COUNT(*), COALESCE(MAX(expires_at), 0) FROM kvonce_inbox_messages WHERE consumer = ? GROUP BY state
 UNION ALL
-SELECT 'failing', COUNT(*), COALESCE(MAX(expires_at), 0) FROM kvonce_inbox_failures WHERE consumer = ?
+SELECT 'failing', COUNT(*), COALESCE(MAX(expires_at), 0) FROM kvonce_inbox_failures
+WHERE consumer = ? AND length(message_key) > 0
 UNION ALL
 SELECT 'entity', COUNT(*), COALESCE(MAX(CASE WHEN expires_at < ? THEN expires_at END), 0)
 FROM kvonce_inbox_entities WHERE consumer = ?
@@ -58,13 +59,14 @@ WHERE relation = to_regclass('kvonce_inbox_messages') AND mode = 'RowExclusiveLo
   AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 
 -- name: export_tokens
-SELECT token, message_key FROM kvonce_inbox_messages WHERE consumer = ? AND state NOT IN ('done', 'stale')
+SELECT token, message_key FROM kvonce_inbox_messages WHERE consumer = ? AND state NOT IN ('done', 'stale', 'discarded')
 -- name: export_entities
 SELECT entity, last_sequence, token, expires_at FROM kvonce_inbox_entities WHERE consumer = ?
+-- The format has no state that rejects one body and accepts any other.
 -- name: export_messages
 SELECT m.message_key, state, fingerprint, result, COALESCE(failures, 0), COALESCE(lost, 0), COALESCE(crashes, 0), last_error
 FROM kvonce_inbox_messages m LEFT JOIN kvonce_inbox_failures f ON f.id = m.id AND state IN ('pending', 'released')
-WHERE m.consumer = ?
+WHERE m.consumer = ? AND state <> 'discarded'
 -- name: export_dead_letters
 SELECT message_key, state, fingerprint, result FROM kvonce_inbox_messages
 WHERE consumer = ? AND state IN ('dead', 'released')

@@ -22,18 +22,21 @@ DELETE FROM kvonce_inbox_failures WHERE id = ?
 
 -- name: count_done
 SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = ? AND state = 'done'
+-- A discarded row does not count, because it would take an earlier wrong body for the correction.
 -- name: count_retained
 SELECT COUNT(*) FROM kvonce_inbox_messages
-WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > {now} + ?)
+WHERE id = ? AND state <> 'discarded' AND (state NOT IN ('done', 'stale') OR expires_at > {now} + ?)
 
+-- name: retry
+UPDATE kvonce_inbox_messages SET state = 'released', expires_at = NULL WHERE id = ? AND state IN ('dead', 'discarded')
 -- name: release
-UPDATE kvonce_inbox_messages SET state = 'released', expires_at = NULL WHERE id = ? AND state = ?
+UPDATE kvonce_inbox_messages SET state = 'released', expires_at = NULL WHERE id = ? AND state = 'pending'
 -- name: readmit
 UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = ? AND fingerprint = ? AND state = 'dead'
 -- name: release_all
 UPDATE kvonce_inbox_messages SET state = 'released' WHERE expires_at IS NULL AND state = 'dead' AND consumer = ?
 -- name: discard
-DELETE FROM kvonce_inbox_messages WHERE id = ? AND state IN ('dead', 'released')
+UPDATE kvonce_inbox_messages SET state = 'discarded', expires_at = {now} + ? WHERE id = ? AND state IN ('dead', 'released')
 -- name: resolve
 UPDATE kvonce_inbox_messages SET state = 'done', result = ?, expires_at = {now} + ? WHERE id = ? AND state = 'pending'
 

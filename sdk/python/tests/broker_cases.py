@@ -19,6 +19,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import aiokafka
 import confluent_kafka
+import httpx
 import kvonce
 import pika
 import psycopg
@@ -239,6 +240,22 @@ def test_an_uncertain_message_is_dead_lettered_and_not_replayed(broker):
     worker.run_until(broker.source(), b"last")
     worker.errors.clear()
     assert worker.replay(broker.source(), readmit=True) == "applied 0, duplicates 0, skipped 1 (uncertain 1)"
+
+
+def test_readmitting_does_not_undo_an_operators_verdict():
+    name = f"py-{uuid.uuid4().hex[:12]}"
+    worker, message = Worker(name, "cluster", idempotency_window=0), kvonce.BrokerMessage(b"a")
+
+    def operate(call, **fields):
+        return httpx.post(f"{CLUSTER}/v1/inbox/{call}/{name}/a", json=fields, trust_env=False).is_success
+
+    worker.errors[b"a"] = kvonce.NotSent()
+    worker.consumer.attempt(message)
+    worker.errors.clear()
+    assert operate("stop")
+    eventually(lambda: operate("resolve", verdict="dead"))
+    worker.consumer.readmit(message)
+    assert worker.consumer.attempt(message).code == "DEAD"
 
 
 def test_a_stop_acknowledges_only_what_is_finished(broker):

@@ -73,6 +73,52 @@ def test_failure_counts_survive_a_restart(db):
 
 
 @every_driver
+def test_a_discarded_message_stays_rejected_and_its_correction_is_applied(db):
+    consumer(db, kvonce.GiveUp("wrong amount")).attempt(message())
+    db.execute("UPDATE {}_messages SET state = 'discarded', expires_at = 4000000000000")
+    worker = consumer(db)
+    worker.readmit(message())
+    assert worker.attempt(message()).code == "DEAD"
+    assert [worker.attempt(message(cents=5)).status for _ in range(2)] == ["applied", "duplicate"]
+    assert (worker.attempt(message()).code, count(db)) == ("CONFLICT", 1)
+
+
+@every_driver
+def test_stored_keys_and_entities_follow_a_raised_retention(db):
+    day = 86_400
+    db.deliver("a", 1, entity="e", sequence=1)
+
+    def deleted_after(days, inbox):
+        for table in ("messages", "entities"):
+            db.execute(f"UPDATE {{}}_{table} SET expires_at = expires_at - {days * day * 1000}")
+        with db.connect() as connection:
+            return inbox.cleanup(connection)
+
+    assert deleted_after(0, db.new_inbox(retention=35 * day)) == 0
+    assert [deleted_after(days, db.new_inbox("other")) for days in (34, 2, 33, 2)] == [0, 1, 0, 1]
+
+
+@pytest.mark.parametrize("db", ["pymysql"], indirect=True)
+@pytest.mark.parametrize("number", [1792, 3101])
+def test_an_error_of_group_replication_does_not_count(db, number):
+    def fail(connection):
+        execute(connection, f"SIGNAL SQLSTATE '40000' SET MYSQL_ERRNO = {number}")
+
+    assert consumer(db, fail, max_attempts=1).attempt(message()).status == "waiting"
+
+
+def test_a_key_or_an_entity_from_a_missing_field_is_dead_lettered(db):
+    def missing(m):
+        return str(m.json().get("order"))
+
+    for options in ({"key": missing}, {"entity": lambda m: (missing(m), 1)}):
+        assert "missing field" in consumer(db, **options).attempt(message()).headers["kvonce-reason"]
+    with db.transaction() as connection, pytest.raises(kvonce.InvalidArgumentError, match="missing field") as caught:
+        db.inbox.once(connection, "None", db.effect(1))
+    assert (caught.value.needs_dead_letter, count(db)) == (True, 0)
+
+
+@every_driver
 def test_retry_later_does_not_count(db):
     wrapped = ValueError("the service failed")
     wrapped.__cause__ = kvonce.RetryLater("down")

@@ -32,6 +32,23 @@ def test_a_key_that_the_cluster_rejects_needs_a_dead_letter():
             assert (caught.value.action, caught.value.needs_dead_letter) == ("retry", True)
 
 
+@pytest.mark.parametrize("key", [str(None), "null", f"order/{float(1234567890123456789)}"])
+def test_a_key_that_other_messages_would_share_needs_a_dead_letter(key):
+    nodes = Nodes()
+    with nodes.client() as client:
+        with pytest.raises(kvonce.InvalidArgumentError, match="other messages would share") as caught:
+            client.once("c", key, lambda _: None)
+        consumer = kvonce.ClusterConsumer(client, "c", key=lambda _: key, handler=lambda *_: None, rerunnable=True)
+        assert consumer.attempt(kvonce.BrokerMessage(b"a")).needs_dead_letter
+    assert (caught.value.needs_dead_letter, nodes.calls()) == (True, [])
+
+
+@pytest.mark.parametrize("key", ["user/None", "none", "1234567890123456789", "7.12345E67-9ABC"])
+def test_a_key_that_resembles_a_placeholder_is_accepted(key):
+    with Nodes().client() as client:
+        assert client.once("c", key, lambda _: 1) == 1
+
+
 def test_a_message_is_acknowledged_only_after_its_effect_is_committed(tmp_path: Path) -> None:
     inbox, stop = kvonce.SqlInbox("sqlite", "debits"), threading.Event()
     failures, committed_at_acknowledgment = [ValueError("the first attempt fails")], []

@@ -20,6 +20,7 @@ import {
 import { Batch, type BatchItem, type BatchResult } from "./inbox/batch.js";
 import { inFlight } from "./inbox/crashes.js";
 import type { Policy } from "./inbox/grant.js";
+import { requireIdentifying } from "./inbox/key-check.js";
 import { type Delivery, Digest, InboxMessage, PrivateKey } from "./inbox/message.js";
 import { type Attempt, OnceCall } from "./inbox/once.js";
 import { PendingReports } from "./inbox/pending.js";
@@ -354,11 +355,12 @@ function deliveryOf(consumer: Data, key: Data, options: OnceOptions): Delivery {
   const rerunnable = optional("rerunnable", options.rerunnable, checkBoolean);
   const windowMs = optional("idempotencyWindowMs", options.idempotencyWindowMs, checkDurationOrZero);
   if (rerunnable && windowMs !== undefined) throw invalid("set either rerunnable or idempotencyWindowMs, not both");
+  const body = optional("body", options.body, toBytes);
   return {
     consumer: toKey("consumer", consumer),
-    key: checkingKey(() => toKey("key", key)),
+    key: checkingKey(() => requireIdentifying("key", toKey("key", key), { body })),
     label: key instanceof PrivateKey ? key.label : toKey("key", key),
-    body: optional("body", options.body, toBytes),
+    body,
     fingerprint: fingerprint instanceof Digest ? fingerprint : optional("fingerprint", fingerprint, toBytes),
     leaseMs: optional("leaseMs", options.leaseMs, checkLease),
     spanMs: rerunnable ? undefined : (windowMs ?? 0),

@@ -26,18 +26,12 @@ import {
   optional,
   typeName,
 } from "./core/validate.js";
+import { UNSET } from "./inbox/key-check.js";
 import { Digest, PrivateKey } from "./inbox/message.js";
 import { type Attempt, stopRenewing } from "./inbox/once.js";
 import { BufferedResponse, readBody } from "./middleware/buffer.js";
 import { isRespelled, isUncaughtError } from "./middleware/mistakes.js";
-import {
-  customMessageKey,
-  idempotencyKey,
-  identity,
-  messageKey,
-  placeholderIn,
-  UNSET,
-} from "./middleware/request-identity.js";
+import { customMessageKey, idempotencyKey, identity, messageKey, placeholderIn } from "./middleware/request-identity.js";
 import {
   empty,
   exceeds,

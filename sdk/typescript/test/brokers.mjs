@@ -430,13 +430,13 @@ test("the source reconnects after the broker cancels it", async () => {
   });
 });
 
-test("a key from a 64-bit header keeps its text, and causes one warning", async () => {
+test("a key from a 64-bit header is dead-lettered", async () => {
   const { name, publish, source } = await newRabbit();
   const worker = newWorker(name, "sql", { key: (m) => m.headers.id });
   for (const n of [1n, 2n]) await publish(["a"], { headers: { id: { "!": "long", value: 2n ** 60n + n } } });
-  await worker.runWhile(source(), () => eventually(() => worker.decisions.some(({ status }) => status === "duplicate")));
-  assert.equal(worker.decisions[0].key, "1152921504606847000");
-  assert.equal(worker.log.match(/may have been rounded.*as strings/g)?.length, 1);
+  await worker.runWhile(source(), () => eventually(() => worker.decisions.length === 2));
+  assert.deepEqual(worker.decisions.map(({ status }) => status), ["dead_letter", "dead_letter"]);
+  assert.match(worker.log, /rounded number.*as a string/);
 });
 
 test("failed replays do not reach the delivery limit", async () => {
@@ -599,6 +599,24 @@ test("RetryLater does not count in the cluster", async () => {
     }
     assert.deepEqual(decisions.map(({ status }) => status), ["waiting", "waiting", "waiting", "failed", "dead_letter"]);
   }
+});
+
+test("readmitting does not undo an operator's verdict", async () => {
+  const name = newName();
+  const { consumer, errors } = newWorker(name, "cluster", { idempotencyWindowMs: 0 });
+  const operate = (call, fields) =>
+    fetch(`${process.env.KVONCE_TEST_HTTP}/v1/inbox/${call}/${name}/a`, {
+      method: "POST",
+      headers: { "Content-Type": "application/json" },
+      body: JSON.stringify(fields),
+    });
+  errors.a = new NotSent();
+  await consumer.attempt({ body: "a" });
+  delete errors.a;
+  assert.ok((await operate("stop", {})).ok);
+  await eventually(async () => (await operate("resolve", { verdict: "dead" })).ok);
+  await consumer.readmit({ body: "a" });
+  assert.equal((await consumer.attempt({ body: "a" })).code, "DEAD");
 });
 
 test("a message that crashes its worker is dead-lettered", async () => {

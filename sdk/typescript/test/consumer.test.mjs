@@ -58,9 +58,9 @@ timedTest("a message is acknowledged only after its effect is committed", async 
   assert.deepEqual(steps, ["handled", "committed", "acknowledged"]);
 });
 
-function withKey(key, warn = () => undefined) {
+function withKey(key) {
   const { client } = fakeClient(() => assert.fail("the store is not needed"));
-  return new ClusterConsumer(client, "c", { key, handler: String, rerunnable: true, logger: { ...logger, warn } });
+  return new ClusterConsumer(client, "c", { key, handler: String, rerunnable: true, logger });
 }
 
 test("the key function can ask for a retry", async () => {
@@ -75,26 +75,44 @@ test("a BullMQ job without attemptsStarted gets a delay", async (t) => {
   assert.ok(moveToDelayed.mock.calls[0].arguments[0] > start);
 });
 
-test("only a key that comes from a large number causes a warning", async () => {
+async function isRejected(consumer, message, reason) {
+  const error = await consumer.identify(new BrokerMessage(message)).then(() => undefined, (cause) => cause);
+  if (error) assert.match(error.message, reason);
+  return error !== undefined;
+}
+
+test("only a key that comes from a large number is rejected", async () => {
   for (const [expected, body, headers] of [
-    [1, '{"id": 1152921504606846977}', {}],
-    [1, "{}", { id: -(2 ** 60) }],
-    [0, '{"id": "1152921504606847000", "next": "1152921504606847001"}', {}],
-    [0, "{}", { id: "1152921504606847000", nanoseconds: 2 ** 61 }],
-    [0, "{}", { id: Number.MAX_SAFE_INTEGER }],
+    [true, '{"id": 1152921504606846977}', {}],
+    [true, '{"id": 11529215046068469770000001}', {}],
+    [true, "{}", { id: -(2 ** 60) }],
+    [false, '{"id": "1152921504606847000", "next": "1152921504606847001"}', {}],
+    [false, "{}", { id: "1152921504606847000", nanoseconds: 2 ** 61 }],
+    [false, "{}", { id: Number.MAX_SAFE_INTEGER }],
   ]) {
-    const warnings = [];
-    const consumer = withKey((m) => `order/${m.json().id ?? headers.id}`, (text) => warnings.push(text));
-    await consumer.identify(new BrokerMessage({ body, properties: { headers } }));
-    assert.equal(warnings.length, expected, JSON.stringify([body, headers]));
+    const consumer = withKey((m) => `order/${m.json().id ?? headers.id}`);
+    assert.equal(await isRejected(consumer, { body, properties: { headers } }, /rounded/), expected, body);
   }
 });
 
-test("converting a rounded number to a bigint still causes the warning", async (t) => {
-  const warn = t.mock.fn();
-  const consumer = withKey((m) => BigInt(m.json()), warn);
-  for (const [body, expected] of [[`"${"9".repeat(400)}"`, 0], [`"${2n ** 60n}"`, 0], ["1234567890123456789", 1]]) {
-    await consumer.identify(new BrokerMessage({ body }));
-    assert.equal(warn.mock.callCount(), expected, body);
+test("a rounded number is rejected after its conversion to a bigint", async () => {
+  const consumer = withKey((m) => BigInt(m.json()));
+  const cases = [[`"${"9".repeat(400)}"`, false], [`"${2n ** 60n}"`, false], ["1234567890123456789", true]];
+  for (const [body, expected] of cases) assert.equal(await isRejected(consumer, { body }, /rounded/), expected, body);
+});
+
+test("a key from a missing field is rejected", async () => {
+  const consumer = withKey((m) => `${m.json().id}`);
+  for (const [body, expected] of [["{}", true], ['{"id": null}', true], ['{"id": "user/null"}', false]]) {
+    assert.equal(await isRejected(consumer, { body }, /missing field/), expected, body);
+  }
+});
+
+test("once rejects a key that other messages would share", async () => {
+  const { client } = fakeClient(() => assert.fail("the store is not needed"));
+  const body = '{"id": 1152921504606846977}';
+  for (const key of [`${undefined}`, `order/${JSON.parse(body).id}`]) {
+    const expected = { code: "INVALID_ARGUMENT", needsDeadLetter: true, message: /other messages would share/ };
+    await assert.rejects(client.once("c", key, assert.fail, { body }), expected);
   }
 });

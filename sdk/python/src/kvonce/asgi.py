@@ -19,10 +19,11 @@ from ._frameworks import hides_failed_streams
 from ._inbox.grant import Grant
 from ._inbox.message import Message, OnceOptions, Policy, PrivateKey
 from ._inbox.once import acquire
+from ._key_check import UNSET
 from ._middleware.buffer import decode_headers
 from ._middleware.late_dependencies import LateDependencies
 from ._middleware.lease import Supervisor
-from ._middleware.request_identity import UNSET, Request, custom_message_key, placeholder_in
+from ._middleware.request_identity import Request, custom_message_key, placeholder_in
 from ._middleware.run import (
     App,
     Claim,

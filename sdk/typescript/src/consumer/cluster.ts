@@ -6,7 +6,7 @@ import { Client } from "../client.js";
 import { type Data, toKey } from "../core/bytes.js";
 import { AuthError, Declined, GiveUp, HandlerError, invalid, InvalidArgumentError } from "../core/errors.js";
 import { isRetryLater, KvonceError, NotSent } from "../core/errors.js";
-import { readInteger, readObjects } from "../core/json.js";
+import { type JsonObject, readInteger, readObjects, readString } from "../core/json.js";
 import { isTxnBlocked } from "../inbox/grant.js";
 import type { Attempt } from "../inbox/once.js";
 import type { OnceOptions } from "../store/options.js";
@@ -91,13 +91,16 @@ export class ClusterConsumer extends Consumer<Attempt> {
     return [job.started ? "applied" : "duplicate"];
   }
 
-  /** @internal */
-  async readmitJob({ key, fingerprint }: Job): Promise<void> {
-    await this.#client.inboxRequest("retry", [this.#consumer, key], { fingerprint: hex(fingerprint) });
+  /** @internal Skips a message that an operator has resolved as dead, as `kvclient inbox retry --all` does. */
+  async readmitJob(job: Job): Promise<void> {
+    const letter = await this.#deadLetter(job);
+    if (letter?.reason !== "rejected" || letter.retried) return;
+    const fields = { fingerprint: hex(job.fingerprint), if_version: readString(letter, "version") };
+    await this.#client.inboxRequest("retry", [this.#consumer, job.key], fields);
   }
 
   /** @internal */
-  async canReplay({ key, fingerprint }: Job, ageMs: number): Promise<boolean> {
+  async canReplay(job: Job, ageMs: number): Promise<boolean> {
     const consumer = await this.#client.inboxRequest("consumer", [this.#consumer]);
     if (consumer.retention_ms === undefined) {
       const text =
@@ -107,14 +110,18 @@ export class ClusterConsumer extends Consumer<Attempt> {
     }
     const retentionMs = Number(readInteger(consumer, "retention_ms"));
     if (ageMs < retentionMs) return true;
-    const record = await this.#client.inboxRequest("message", [this.#consumer, key]);
+    const record = await this.#client.inboxRequest("message", [this.#consumer, job.key]);
     if (record.state !== undefined && record.state !== "unrecorded") {
       // A completed record prevents a second effect only if it outlasts the replay's attempt, so at
       // least half of its retention must remain.
       return record.state !== "completed" || Number(readInteger(record, "age_ms")) < retentionMs / 2;
     }
+    return Boolean((await this.#deadLetter(job))?.retried);
+  }
+
+  async #deadLetter({ key, fingerprint }: Job): Promise<JsonObject | undefined> {
     const page = { dead_letters: [], ...(await this.#client.inboxRequest("dead-letters", [this.#consumer, key])) };
-    return readObjects(page, "dead_letters").some((each) => each.retried && each.fingerprint === hex(fingerprint));
+    return readObjects(page, "dead_letters").find((each) => each.fingerprint === hex(fingerprint));
   }
 }
 

@@ -7,12 +7,13 @@ import { type Data, toBytes } from "../core/bytes.js";
 import { GiveUp, invalid, isRetryLater, KvonceError, RetryLater } from "../core/errors.js";
 import { checkDuration, checkFields, checkFunction, checkUint64, optional } from "../core/validate.js";
 import { RawFingerprint } from "../inbox/fingerprint.js";
+import { requireIdentifying } from "../inbox/key-check.js";
 import { Nesting } from "../inbox/nesting.js";
 import { checkFinished } from "../inbox/result.js";
 import type { History, Job } from "./job.js";
 import { type Logger, Throttle } from "./log.js";
 import { checkSource, Loop, type RunOptions, type Source } from "./loop.js";
-import { BrokerMessage, type BrokerMessageInit, decide, type Decision, describe, mayBeRounded } from "./message.js";
+import { BrokerMessage, type BrokerMessageInit, decide, type Decision, describe } from "./message.js";
 import { Replay, type ReplayOptions, type ReplayReport } from "./replay.js";
 
 const MAX_KEY_BYTES = 4096;
@@ -54,7 +55,6 @@ export abstract class Consumer<C = never> {
   readonly #options: ConsumerOptions<C>;
   readonly #backoffMs: readonly [number, number];
   readonly #histories = new Map<string, History>();
-  #warnedOfRounding = false;
 
   /** @internal */
   protected constructor(name: Uint8Array, options: ConsumerOptions<C>, storeOptions: string[]) {
@@ -126,8 +126,7 @@ export abstract class Consumer<C = never> {
   /** @internal Throws a KvonceError if the message can never be applied. */
   async identify(message: BrokerMessage): Promise<Job> {
     try {
-      const key = toName("key", await this.#options.key(message));
-      this.#warnIfRounded(key.toString(), message);
+      const key = toName("key", await this.#options.key(message), message);
       const fingerprint = toFingerprint(this.#options.fingerprint?.(message), message.body);
       return this.extend({ message, key, label: key.toString("utf8", 0, 200), fingerprint, history: newHistory() });
     } catch (error) {
@@ -170,14 +169,6 @@ export abstract class Consumer<C = never> {
   checkConcurrency?(concurrency: number): void;
   /** @internal Reports whether a failed attempt may have had a side effect. */
   mayHaveSent?(error: unknown): boolean;
-
-  /** The key must keep its text, because the inbox has already stored such keys. */
-  #warnIfRounded(key: string, message: BrokerMessage): void {
-    if (this.#warnedOfRounding || !mayBeRounded(key, message)) return;
-    this.#warnedOfRounding = true;
-    const risk = "may have been rounded, so different messages can share it and be dropped";
-    this.log.write("warn", `the key ${JSON.stringify(key)} ${risk}; have the producer send IDs above 2^53 as strings`);
-  }
 
   async #attemptJob(job: Job, signal: AbortSignal | undefined): Promise<Decision> {
     const name = job.key.toString("latin1");
@@ -229,7 +220,7 @@ function toMessage(message: BrokerMessageInit): BrokerMessage {
   return message instanceof BrokerMessage ? message : new BrokerMessage(message);
 }
 
-export function toName(kind: string, key: Key): Buffer {
+export function toName(kind: string, key: Key, message: BrokerMessage): Buffer {
   if (key === undefined || key === null) throw invalid(`it has no ${kind}`);
   if (typeof key === "number" && !Number.isSafeInteger(key)) {
     throw invalid(`the ${kind} ${key} is not a safe integer, so it may have been rounded; read it as text`);
@@ -239,8 +230,10 @@ export function toName(kind: string, key: Key): Buffer {
   }
   const isNumber = typeof key === "number" || typeof key === "bigint";
   const bytes = Buffer.from(toBytes(`the ${kind}`, isNumber ? `${key}` : key));
-  if (bytes.length >= 1 && bytes.length <= MAX_KEY_BYTES) return bytes;
-  throw invalid(`its ${kind} has ${bytes.length} bytes, but must have 1 to ${MAX_KEY_BYTES}`);
+  if (bytes.length < 1 || bytes.length > MAX_KEY_BYTES) {
+    throw invalid(`its ${kind} has ${bytes.length} bytes, but must have 1 to ${MAX_KEY_BYTES}`);
+  }
+  return requireIdentifying(kind, bytes, { body: message.body, headers: message.properties?.headers });
 }
 
 /** Returns the fingerprint that both stores derive from these options of `once`. */

@@ -105,19 +105,6 @@ export function textHeaders(headers: object | undefined): Labels {
   return Object.fromEntries(Object.entries(headers ?? {}).map(([name, value]) => [name, text(value)]));
 }
 
-/** Reports whether the key contains an integer that amqplib or `JSON.parse` may have rounded. */
-export function mayBeRounded(key: string, { body, properties }: Partial<BrokerMessage>): boolean {
-  const longIntegers = (text = ""): string[] => text.match(/\d{16,}/g) ?? [];
-  return longIntegers(key).some((digits) => {
-    const value = Number(digits);
-    if (Number.isSafeInteger(value) || !Number.isFinite(value)) return false;
-    if (digits !== `${value}` && digits !== `${BigInt(value)}`) return false;
-    if (Object.values(properties?.headers ?? {}).some((each) => each === value || each === -value)) return true;
-    const inBody = longIntegers(body?.toString("latin1"));
-    return !inBody.includes(digits) && inBody.map(Number).includes(value);
-  });
-}
-
 export function pick<T>(fields: Record<string, T> | undefined, keep: (name: string) => boolean): Record<string, T> {
   return Object.fromEntries(Object.entries(fields ?? {}).filter(([name]) => keep(name)));
 }

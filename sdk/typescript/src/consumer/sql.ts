@@ -7,7 +7,7 @@ import { AuthError, invalid, InvalidArgumentError, isRetryLater, KvonceError, me
 import { checkFunction, checkUint64, optional } from "../core/validate.js";
 import { Cleanup } from "../sql/cleanup.js";
 import { queryRow, sqlState } from "../sql/client.js";
-import { matchesFingerprint, SqlInbox } from "../sql/inbox.js";
+import { canReclaim, SqlInbox } from "../sql/inbox.js";
 import type { InboxTables } from "../sql/inbox-tables.js";
 import { StrayWriteError } from "../sql/stray-writes.js";
 import { misconfigured } from "../sql/tables.js";
@@ -71,7 +71,8 @@ export class SqlConsumer<C = any> extends Consumer<C> {
   protected override extend(job: Job): SqlJob {
     if (!this.#entity) return job;
     const [name, sequence] = this.#entity(job.message);
-    return { ...job, order: { entity: toName("entity", name), sequence: checkUint64("the sequence", sequence) } };
+    const entity = toName("entity", name, job.message);
+    return { ...job, order: { entity, sequence: checkUint64("the sequence", sequence) } };
   }
 
   /** @internal */
@@ -162,7 +163,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     try {
       const token = randomBytes(16);
       if ((await this.#claim(job, client, token)).isUndecided) {
-        await client.query(sql("reclaim"), [token, retentionMs, rowId(job.key)]);
+        await client.query(sql("reclaim"), [Buffer.from(job.fingerprint), token, retentionMs, rowId(job.key)]);
       }
       return true;
     } catch {
@@ -174,7 +175,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     const { consumer, retentionMs, rowId, sql } = this.#tables;
     const values = [rowId(key), consumer, key, Buffer.from(fingerprint), token, retentionMs];
     const [holder, state, stored] = (await queryRow(client, sql("claim"), values)) as [Buffer, string, Buffer];
-    return { isUndecided: token.equals(holder) || (state === "released" && matchesFingerprint(stored, fingerprint)) };
+    return { isUndecided: token.equals(holder) || canReclaim(state, stored, fingerprint) };
   }
 
   /** A handler that always commits would make the whole backlog uncertain. */

@@ -6,10 +6,8 @@ import { createHash } from "node:crypto";
 import type { IncomingMessage } from "node:http";
 
 import { percentEncode, toText } from "../core/bytes.js";
+import { UNSET } from "../inbox/key-check.js";
 import { uvarint } from "../inbox/message.js";
-
-/** Languages print these for an unset variable, so unrelated requests would share the key. */
-export const UNSET = ["undefined", "null", "NaN", "None", "nil", "<nil>"];
 
 const DECIDING = ["If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since", "Content-Range"];
 const DECIDING_METHOD = ["X-Http-Method-Override", "Destination", "Overwrite", "Depth"];

@@ -2,6 +2,7 @@
 
 import { queryRow } from "./client.js";
 import { type InboxTables, type Statement, TABLES } from "./inbox-tables.js";
+import { extendExpired, recordRetention, type RetentionRaise } from "./retention.js";
 import { askCitus } from "./tables.js";
 import type { SqlClient } from "./types.js";
 
@@ -13,6 +14,7 @@ export class Cleanup {
   readonly #remaining = [...TABLES];
   #first = Number.MIN_SAFE_INTEGER;
   #citus: boolean | undefined;
+  #raises: RetentionRaise[] | undefined;
 
   constructor(private readonly tables: InboxTables) {}
 
@@ -22,14 +24,21 @@ export class Cleanup {
 
   /** Returns the number of deleted rows. */
   async deleteBatch(db: SqlClient): Promise<number> {
+    this.#raises ??= await recordRetention(db, this.tables);
     const [found = 0, last = 0] = (await queryRow(db, this.#sql("find_expired"), [this.#first])).map(Number);
+    if (found > 0) await this.#extendUpTo(db, this.#raises, last);
     const rows = found > 0 ? ((await this.#deleteUpTo(db, last)) ?? found) : 0;
-    this.#first = rows > 0 ? last : last + 1; // Pass the rows that other transactions hold.
+    this.#first = rows > 0 ? last : last + 1; // Pass the rows that were extended, or are locked.
     if (found < BATCH) {
       this.#remaining.shift();
       this.#first = Number.MIN_SAFE_INTEGER;
     }
     return rows;
+  }
+
+  async #extendUpTo(db: SqlClient, raises: RetentionRaise[], last: number): Promise<void> {
+    const expired = { table: this.#remaining[0] ?? "", first: this.#first, last };
+    for (const raise of raises) await extendExpired(db, this.tables, raise, expired);
   }
 
   /** Returns no number if a wrapper of node-postgres loses the results of several statements. */

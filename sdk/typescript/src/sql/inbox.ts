@@ -8,6 +8,7 @@ import { type Data, toBytes } from "../core/bytes.js";
 import { checkingKey, Declined, errorFor, HandlerError, invalid, KvonceError, messageOf } from "../core/errors.js";
 import { checkDuration, checkFields, checkFunction, checkUint64, optional } from "../core/validate.js";
 import { RawFingerprint } from "../inbox/fingerprint.js";
+import { requireIdentifying } from "../inbox/key-check.js";
 import { handlerError, markHandled, Nesting } from "../inbox/nesting.js";
 import {
   checkFinished,
@@ -287,6 +288,10 @@ export class SqlInbox {
     const row = await queryRow(client, this.#sql("claim"), values);
     const [token, state, fingerprint, result] = row as [Buffer, string, Buffer, Buffer | null];
     if (m.token.equals(token)) return undefined;
+    if (canReclaim(state, fingerprint, m.fingerprint)) {
+      await this.#reclaim(client, m, token);
+      return undefined;
+    }
     const rejected = { outcome: "not_applied", action: "dead_letter" } as const;
     if (!matchesFingerprint(fingerprint, m.fingerprint)) {
       throw errorFor("a different message has the same key", { code: "CONFLICT", ...rejected });
@@ -297,14 +302,16 @@ export class SqlInbox {
       const text = `the message was rejected permanently: ${result?.toString() ?? ""}`;
       throw errorFor(text, { code: "DEAD", ...rejected });
     }
-    if (state !== "released") {
-      const text = "a function committed before it finished, so the message may be partly applied";
-      throw errorFor(text, { code: "UNCERTAIN", outcome: "unknown" });
-    }
-    await client.query(this.#sql("reclaim"), [m.token, this.#retentionMs, m.id]);
+    if (state === "discarded") throw errorFor("an operator has discarded the message", { code: "DEAD", ...rejected });
+    const text = "a function committed before it finished, so the message may be partly applied";
+    throw errorFor(text, { code: "UNCERTAIN", outcome: "unknown" });
+  }
+
+  /** Takes over a readmitted or discarded row, which has that token. */
+  async #reclaim(client: SqlClient, m: Message, token: Buffer): Promise<void> {
+    await client.query(this.#sql("reclaim"), [m.fingerprint, m.token, this.#retentionMs, m.id]);
     // An uncertain attempt may have advanced the entity, which must not make this one stale.
     if (m.entity) await client.query(this.#sql("reclaim_entity"), [m.token, m.entity.id, token]);
-    return undefined;
   }
 
   /** Locks the message's entity and advances its sequence. Returns false if the message is stale. */
@@ -408,8 +415,14 @@ function importedResult(options: unknown): Buffer {
   }
 }
 
+/** Reports whether a row admits a message: the readmitted one, or the correction of a discarded one. */
+export function canReclaim(state: string, stored: Buffer, fingerprint: Uint8Array): boolean {
+  if (state === "discarded") return !stored.equals(fingerprint);
+  return state === "released" && matchesFingerprint(stored, fingerprint);
+}
+
 /** An imported key has an empty fingerprint, which matches every message. */
-export function matchesFingerprint(stored: Buffer, fingerprint: Uint8Array): boolean {
+function matchesFingerprint(stored: Buffer, fingerprint: Uint8Array): boolean {
   return stored.length === 0 || Buffer.compare(stored, fingerprint) === 0;
 }
 
@@ -422,7 +435,8 @@ function toMessage(consumer: Buffer, key: unknown, options: unknown): Message {
   const entity = optional("entity", fields.entity, toName);
   const sequence = optional("sequence", fields.sequence, checkUint64)?.toString().padStart(20, "0");
   if (!entity !== !sequence) throw invalid("set both entity and sequence, or neither");
-  const name = checkingKey(() => toName("key", key));
+  const name = checkingKey(() => requireIdentifying("key", toName("key", key), { body }));
+  if (entity) checkingKey(() => requireIdentifying("entity", entity, { body }));
   return {
     id: rowId(consumer, name),
     key: name,

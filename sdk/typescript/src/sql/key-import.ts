@@ -139,7 +139,7 @@ export class KeyImport {
       const state = states.get(id.toString("hex"));
       if (added.delete(id.toString("hex"))) this.#report.imported++;
       else if (state === "done" || state === "stale") this.#report.found++;
-      else this.#report.rejected.push({ key, reason: state === "dead" ? "dead" : "unfinished" });
+      else this.#report.rejected.push({ key, reason: isRejected(state) ? "dead" : "unfinished" });
     }
     this.#logProgress();
   }
@@ -183,4 +183,8 @@ function lostKeys(): OutcomeUnknownError {
 function incomplete(cause: unknown): OutcomeUnknownError {
   const text = `the import is incomplete, so repeat it: ${messageOf(cause)}`;
   return new OutcomeUnknownError(text, { code: "UNAVAILABLE", outcome: "unknown", cause });
+}
+
+function isRejected(state: unknown): boolean {
+  return state === "dead" || state === "discarded";
 }

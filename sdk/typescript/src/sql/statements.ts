@@ -45,7 +45,8 @@ INSERT INTO kvonce_inbox_schema (version) VALUES (1) ON CONFLICT DO NOTHING;`,
 SELECT $1, $2, $3, $4, 'pending', $5, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $6
 ON CONFLICT (id) DO UPDATE SET token = m.token
 RETURNING token, state, fingerprint, result`,
-  reclaim: `UPDATE kvonce_inbox_messages SET state = 'pending', token = $1, result = NULL, expires_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $2 WHERE id = $3`,
+  reclaim: `UPDATE kvonce_inbox_messages SET state = 'pending', fingerprint = $1, token = $2, result = NULL, expires_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $3
+WHERE id = $4`,
   reclaim_entity: `UPDATE kvonce_inbox_entities SET token = $1 WHERE id = $2 AND token = $3`,
   advance: `INSERT INTO kvonce_inbox_entities AS e (id, consumer, entity, last_sequence, token, expires_at)
 VALUES ($1, $2, $3, $4, $5, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $6)
@@ -90,7 +91,7 @@ RETURNING failures, lost, crashes, running, alone, last_error`,
   readmit: `UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = $1 AND fingerprint = $2 AND state = 'dead'`,
   count_done: `SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = $1 AND state = 'done'`,
   count_retained: `SELECT COUNT(*) FROM kvonce_inbox_messages
-WHERE id = $1 AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $2)`,
+WHERE id = $1 AND state <> 'discarded' AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + $2)`,
   import_keys: `INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
 ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale') AND m.expires_at < excluded.expires_at
@@ -114,4 +115,16 @@ RETURNING id, token, state`,
   local_to_worker: `SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid <> 0 AND (
   SELECT COUNT(*) FROM pg_dist_partition
   WHERE logicalrelid IN (to_regclass('kvonce_inbox_messages'), to_regclass('kvonce_inbox_entities'))) < 2`,
+  add_retention: `INSERT INTO kvonce_inbox_failures (id, consumer, message_key, failures, expires_at)
+SELECT $1, $2, '', 1209600000, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + 1209600000 WHERE {retention} <> 1209600000 ON CONFLICT (id) DO NOTHING`,
+  set_retention: `UPDATE kvonce_inbox_failures SET
+  lost = CASE WHEN lost > 0 AND crashes + 2 * failures > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) THEN lost ELSE 0 END + {retention} - failures,
+  crashes = CASE WHEN {retention} > failures THEN CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) ELSE crashes END,
+  failures = {retention},
+  expires_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + {retention} + {retention} + 1209600000
+WHERE id = $1`,
+  find_raises: `SELECT consumer, failures AS retention, crashes AS raised_at, lost AS extension
+FROM kvonce_inbox_failures WHERE length(message_key) = 0 AND lost > 0`,
+  extend_expired: `UPDATE {table} SET expires_at = expires_at + $1, token = $2
+WHERE expires_at BETWEEN $3 AND $4 AND consumer = $5 AND token <> $6 {keep}`,
 };

@@ -18,6 +18,7 @@ from .._encoding import Data, Duration, to_bytes, to_integer, to_seconds
 from .._errors import GiveUp, InvalidArgumentError, KvonceError, RetryLater, invalid, is_retry_later
 from .._fingerprint import RawFingerprint
 from .._inbox.handler import check_finished, check_function
+from .._key_check import require_identifying
 from .._nesting import Nesting
 from .._sql.session import complete
 from .job import History, Job
@@ -318,6 +319,7 @@ def to_name(kind: str, key: object) -> bytes:
     data = key.encode(errors="surrogateescape") if isinstance(key, str) else to_bytes(f"the {kind}", key)
     if not 1 <= len(data) <= _MAX_KEY_BYTES:
         raise invalid(f"its {kind} has {len(data)} bytes, but must have 1 to {_MAX_KEY_BYTES}")
+    require_identifying(kind, data)
     return data
 
 

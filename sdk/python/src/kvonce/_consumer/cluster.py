@@ -113,7 +113,17 @@ class ClusterConsumer(Consumer):
         return not (self._policy.rerunnable or not_sent)
 
     async def _readmit(self, job: Job) -> None:
-        await self._request("retry", job, dump_json({"fingerprint": self._fingerprint(job)}))
+        """Skip a message that an operator has resolved as dead, as `kvclient inbox retry --all` does."""
+        letter = await self._dead_letter(job)
+        if letter.get("reason") != "rejected" or letter.get("retried"):
+            return
+        fields = {"fingerprint": letter["fingerprint"], "if_version": letter["version"]}
+        await self._request("retry", job, dump_json(fields))
+
+    async def _dead_letter(self, job: Job) -> Json:
+        """Return the message's dead letter in the cluster, or no fields if it has none."""
+        letters = (await self._request("dead-letters", job)).get("dead_letters", [])
+        return next((each for each in letters if each["fingerprint"] == self._fingerprint(job)), {})
 
     async def _can_replay(self, job: Job, age: float) -> bool:
         consumer = await self._request("consumer")
@@ -128,8 +138,7 @@ class ClusterConsumer(Consumer):
             # A completed record prevents a second effect only if it outlasts the replay's attempt,
             # so at least half of its retention must remain.
             return bool(record["state"] != "completed" or record["age_ms"] / 1000 < retention / 2)
-        letters = (await self._request("dead-letters", job)).get("dead_letters", [])
-        return any(each.get("retried") and each["fingerprint"] == self._fingerprint(job) for each in letters)
+        return bool((await self._dead_letter(job)).get("retried"))
 
     def _fingerprint(self, job: Job) -> str:
         fields = Message(self._policy, job.key, job.message.body, job.fingerprint).content_fields

@@ -23,6 +23,7 @@ from .._encoding import (
 )
 from .._errors import KvonceError, checking_key, invalid
 from .._fingerprint import Digest
+from .._key_check import require_identifying
 from .._result import Codec, Serializer
 from .._store.cluster import Cluster, Request
 
@@ -112,6 +113,7 @@ class Message:
         self.policy = policy
         with checking_key():
             self.key = to_key("key", key)
+            require_identifying("key", self.key)
         self.alone = False  # whether the process runs no other function
         self.label = key.label if isinstance(key, PrivateKey) else self.key  # for logs
         self.content_fields = _content_fields(body, fingerprint)

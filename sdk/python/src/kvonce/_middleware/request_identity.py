@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from urllib.parse import quote, quote_plus, unquote
 
 from .._inbox.message import with_length
+from .._key_check import UNSET
 from .._stored_response import Headers
 
 # Languages print these for an unset variable, so unrelated requests would share the key.
-UNSET = ("undefined", "null", "NaN", "None", "nil", "<nil>")
 
 _DECIDING = ("If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since", "Content-Range")
 _DECIDING_METHOD = ("X-Http-Method-Override", "Destination", "Overwrite", "Depth")

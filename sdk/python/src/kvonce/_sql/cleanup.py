@@ -5,12 +5,15 @@ from collections.abc import Callable
 from contextlib import nullcontext
 
 from .autocommit import without_autocommit
+from .retention import Extension
 from .session import Session
 
 _BATCH = 500  # the limit in the statements "find_expired" and "cleanup"
 
 
-async def clean_table(session: Session, dialect: str, sql: Callable[[str], str], *, citus: bool) -> int:
+async def clean_table(
+    session: Session, dialect: str, sql: Callable[[str], str], extensions: list[Extension], *, citus: bool
+) -> int:
     """Delete one table's expired rows in batches, and return their number."""
     deleted, first = 0, -(1 << 62)
     while True:
@@ -24,9 +27,11 @@ async def clean_table(session: Session, dialect: str, sql: Callable[[str], str],
         async with without_autocommit(session) if citus else nullcontext(), session.transaction():
             if citus:
                 await session.execute(sql("limit_lock_waits"))
+            for extension in extensions:
+                await extension.apply(session, sql("extend_expired"), first, last)
             rows = await session.execute(sql("cleanup_citus" if citus else "cleanup"), first, last)
         deleted += rows
         if found < _BATCH:
             return deleted
-        first = last if rows else last + 1  # Pass the rows that other transactions hold.
+        first = last if rows else last + 1  # Pass the rows that were extended, or are locked.
         await session.sleep(time.monotonic() - start)  # A backlog must not starve other transactions.

@@ -23,12 +23,14 @@ from .._errors import (
 )
 from .._fingerprint import RawFingerprint
 from .._inbox.handler import check_finished, check_function
+from .._key_check import require_identifying
 from .._nesting import Nesting, handler_error, mark_handled
 from .._result import Codec, Serializer
 from .._sql_import import ImportReport
 from .async_session import AsyncSqlConnection, run_async
 from .cleanup import clean_table
 from .key_import import KeyImport, Keys, enclosed, iterate, require_no_stream
+from .retention import RetentionRaise, extensions_for
 from .session import Session, SqlAlchemyConnection, SqlConnection, ended, run_blocking
 from .tables import SqlDialect, SqlTables, misconfigured
 from .text import STATEMENTS
@@ -244,10 +246,24 @@ class SqlInbox(SqlTables):
             if not self._checked:
                 await self._check(session)
             citus = await self._ask_citus(session, "is_distributed")
-        return sum([
-            await clean_table(session, self._dialect, partial(self._for_table, table=table), citus=citus)
-            for table in _TABLES
-        ])
+        raises = await self._record_retention(session)
+        deleted = 0
+        for table in _TABLES:
+            sql = partial(self._for_table, table=table)
+            deleted += await clean_table(session, self._dialect, sql, extensions_for(table, raises), citus=citus)
+        return deleted
+
+    async def _record_retention(self, session: Session) -> list[RetentionRaise]:
+        """Store this consumer's retention, and return the raises of all consumers."""
+        row_id = _row_id(self._consumer, b"")
+        retention = str(self._retention_ms)
+        if self._dialect == "mysql":  # The default level would lock the gap of a missing row.
+            await session.use_read_committed()
+        async with session.transaction():
+            await session.execute(self._sql["add_retention"].replace("{retention}", retention), row_id, self._consumer)
+            await session.execute(self._sql["set_retention"].replace("{retention}", retention), row_id)
+            rows = await session.rows(self._sql["find_raises"])
+        return [RetentionRaise(bytes(consumer), *times) for consumer, *times in rows]
 
     async def _claim(self, session: Session, record: "_Record") -> None:
         """Make the message's row pending with this call's token, after any concurrent copy has ended."""
@@ -256,6 +272,12 @@ class SqlInbox(SqlTables):
         record.database = database[0] if database else b""
         if token == record.token:
             return
+        if state == b"discarded" and fingerprint != record.fingerprint:
+            await self._reclaim(session, record, token)
+            return
+        if state == b"discarded":
+            text = "an operator has discarded the message"
+            raise _RejectedError(KvonceError(text, "DEAD", "not_applied", action="dead_letter"))
         if fingerprint and fingerprint != record.fingerprint:  # An imported key has none.
             text = "a different message has the same key"
             raise _RejectedError(ConflictError(text, "CONFLICT", "not_applied", action="dead_letter"))
@@ -267,7 +289,11 @@ class SqlInbox(SqlTables):
         if state != b"released":
             text = "a function committed before it finished, so the message may be partly applied"
             raise _RejectedError(UncertainError(text, "UNCERTAIN", "unknown"))
-        await session.execute(self._sql["reclaim"], record.token, self._retention_ms, record.id)
+        await self._reclaim(session, record, token)
+
+    async def _reclaim(self, session: Session, record: "_Record", token: bytes) -> None:
+        """Take over a readmitted or discarded row, which has that token."""
+        await session.execute(self._sql["reclaim"], record.fingerprint, record.token, self._retention_ms, record.id)
         if record.entity:  # An uncertain attempt may have advanced it, which must not make this one stale.
             await session.execute(self._sql["reclaim_entity"], record.token, record.entity_id, token)
 
@@ -329,9 +355,12 @@ class _Record:
             raise invalid("pass both entity and sequence, or neither")
         with checking_key():
             self.key = _to_name("key", key, 4096)
+            require_identifying("key", self.key)
         self.id = _row_id(consumer, self.key)
         self.fingerprint = _to_fingerprint(body, fingerprint)
         self.entity = b"" if entity is None else _to_name("entity", entity, 4096)
+        with checking_key():
+            require_identifying("entity", self.entity)
         self.entity_id = _row_id(consumer, self.entity)
         self.sequence = "" if sequence is None else f"{to_integer('sequence', sequence, 0, 2**64 - 1):020d}"
         self.token = secrets.token_bytes(16)

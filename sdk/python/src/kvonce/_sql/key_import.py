@@ -161,7 +161,7 @@ class KeyImport:
             raise OutcomeUnknownError(_LOST, "UNAVAILABLE", "unknown")
         self.witnesses.update(added[:1])
         rejected = [
-            RejectedKey(key, "dead" if state == b"dead" else "unfinished")
+            RejectedKey(key, "dead" if state in (b"dead", b"discarded") else "unfinished")
             for key, row in zip(batch, rows, strict=True)
             # With autocommit on MySQL, an operator can discard a dead row before it is read.
             if (state := states.get(row[0], b"dead")) not in (b"done", b"stale")
@@ -190,7 +190,7 @@ class KeyImport:
             try:
                 return await self._insert(rows, token)
             except Exception as error:
-                if not describe(error).startswith(("[40001]", "[40P01]", "[1213]")):
+                if not describe(error).startswith(("[40001]", "[40P01]", "[1213]", "[3101]")):
                     raise
         return await self._insert(rows, token)
 

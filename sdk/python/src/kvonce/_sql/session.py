@@ -33,7 +33,7 @@ T = TypeVar("T")
 Work = Callable[["Session"], Coroutine[Any, Any, T]]
 
 # After a deadlock, a serialization failure or the loss of its savepoint, a call's changes can no longer be committed.
-_ENDED = re.compile(r"\[(40001|40P01|1213|25P01|3B001|1305)\]|\[None\] no such savepoint")
+_ENDED = re.compile(r"\[(40001|40P01|1213|3101|25P01|3B001|1305)\]|\[None\] no such savepoint")
 _MISSING_SAVEPOINT = re.compile(r"\[(3B001|1305)\]|\[None\] no such savepoint")
 _MYSQL_IN_TRANSACTION = 1
 _LIBPQ_ACTIVE = 1

@@ -47,7 +47,8 @@ INSERT INTO kvonce_inbox_schema (version) VALUES (1) ON CONFLICT DO NOTHING;""",
 SELECT ?, ?, ?, ?, 'pending', ?, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?
 ON CONFLICT (id) DO UPDATE SET token = m.token
 RETURNING token, state, fingerprint, result""",
-        "reclaim": """UPDATE kvonce_inbox_messages SET state = 'pending', token = ?, result = NULL, expires_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ? WHERE id = ?""",
+        "reclaim": """UPDATE kvonce_inbox_messages SET state = 'pending', fingerprint = ?, token = ?, result = NULL, expires_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?
+WHERE id = ?""",
         "reclaim_entity": """UPDATE kvonce_inbox_entities SET token = ? WHERE id = ? AND token = ?""",
         "advance": """INSERT INTO kvonce_inbox_entities AS e (id, consumer, entity, last_sequence, token, expires_at)
 VALUES (?, ?, ?, ?, ?, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)
@@ -92,7 +93,7 @@ RETURNING failures, lost, crashes, running, alone, last_error""",
         "readmit": """UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = ? AND fingerprint = ? AND state = 'dead'""",
         "count_done": """SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = ? AND state = 'done'""",
         "count_retained": """SELECT COUNT(*) FROM kvonce_inbox_messages
-WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)""",
+WHERE id = ? AND state <> 'discarded' AND (state NOT IN ('done', 'stale') OR expires_at > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + ?)""",
         "import_keys": """INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
 ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale') AND m.expires_at < excluded.expires_at
@@ -116,6 +117,18 @@ RETURNING id, token, state""",
         "local_to_worker": """SELECT COUNT(*) FROM pg_dist_local_group WHERE groupid <> 0 AND (
   SELECT COUNT(*) FROM pg_dist_partition
   WHERE logicalrelid IN (to_regclass('kvonce_inbox_messages'), to_regclass('kvonce_inbox_entities'))) < 2""",
+        "add_retention": """INSERT INTO kvonce_inbox_failures (id, consumer, message_key, failures, expires_at)
+SELECT ?, ?, '', 1209600000, CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + 1209600000 WHERE {retention} <> 1209600000 ON CONFLICT (id) DO NOTHING""",
+        "set_retention": """UPDATE kvonce_inbox_failures SET
+  lost = CASE WHEN lost > 0 AND crashes + 2 * failures > CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) THEN lost ELSE 0 END + {retention} - failures,
+  crashes = CASE WHEN {retention} > failures THEN CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) ELSE crashes END,
+  failures = {retention},
+  expires_at = CAST(extract(epoch FROM statement_timestamp()) * 1000 AS bigint) + {retention} + {retention} + 1209600000
+WHERE id = ?""",
+        "find_raises": """SELECT consumer, failures AS retention, crashes AS raised_at, lost AS extension
+FROM kvonce_inbox_failures WHERE length(message_key) = 0 AND lost > 0""",
+        "extend_expired": """UPDATE {table} SET expires_at = expires_at + ?, token = ?
+WHERE expires_at BETWEEN ? AND ? AND consumer = ? AND token <> ? {keep}""",
     },
     "mysql": {
         "schema": """-- The kvonce SQL inbox for MySQL and MariaDB, schema version 1. Times are Unix times in milliseconds.
@@ -163,7 +176,8 @@ VALUES (?, ?, ?, ?, 'pending', ?, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:
 ON DUPLICATE KEY UPDATE token = token""",
         "claim_read": """SELECT token, state, fingerprint, result, DATABASE() FROM kvonce_inbox_messages WHERE id = ? FOR UPDATE""",
         "confirm": """UPDATE kvonce_inbox_messages SET token = ? WHERE id = ?""",
-        "reclaim": """UPDATE kvonce_inbox_messages SET state = 'pending', token = ?, result = NULL, expires_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ? WHERE id = ?""",
+        "reclaim": """UPDATE kvonce_inbox_messages SET state = 'pending', fingerprint = ?, token = ?, result = NULL, expires_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?
+WHERE id = ?""",
         "reclaim_entity": """UPDATE kvonce_inbox_entities SET token = ? WHERE id = ? AND token = ?""",
         "advance": """INSERT INTO kvonce_inbox_entities (id, consumer, entity, last_sequence, token, expires_at)
 VALUES (?, ?, ?, ?, ?, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)
@@ -207,7 +221,7 @@ ON DUPLICATE KEY UPDATE expires_at = VALUES(expires_at)""",
         "readmit": """UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = ? AND fingerprint = ? AND state = 'dead'""",
         "count_done": """SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = ? AND state = 'done'""",
         "count_retained": """SELECT COUNT(*) FROM kvonce_inbox_messages
-WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)""",
+WHERE id = ? AND state <> 'discarded' AND (state NOT IN ('done', 'stale') OR expires_at > (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + ?)""",
         "import_keys": """INSERT INTO kvonce_inbox_messages (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
 ON DUPLICATE KEY UPDATE expires_at = IF(state IN ('done', 'stale') AND expires_at < VALUES(expires_at),
@@ -217,6 +231,19 @@ ON DUPLICATE KEY UPDATE expires_at = IF(state IN ('done', 'stale') AND expires_a
         "find_expired": """SELECT COUNT(*) AS found, COALESCE(MAX(expires_at), 0) AS last_expiry FROM (
   SELECT expires_at FROM {table} WHERE expires_at >= ? {keep} ORDER BY expires_at LIMIT 500
 ) AS oldest WHERE expires_at <= (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000)""",
+        "add_retention": """INSERT INTO kvonce_inbox_failures (id, consumer, message_key, failures, expires_at)
+SELECT ?, ?, X'', 1209600000, (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + 1209600000 FROM DUAL WHERE {retention} <> 1209600000
+ON DUPLICATE KEY UPDATE failures = failures""",
+        "set_retention": """UPDATE kvonce_inbox_failures SET
+  lost = CASE WHEN lost > 0 AND crashes + 2 * failures > (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) THEN lost ELSE 0 END + {retention} - failures,
+  crashes = CASE WHEN {retention} > failures THEN (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) ELSE crashes END,
+  failures = {retention},
+  expires_at = (TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(3)) DIV 1000) + {retention} + {retention} + 1209600000
+WHERE id = ?""",
+        "find_raises": """SELECT consumer, failures AS retention, crashes AS raised_at, lost AS extension
+FROM kvonce_inbox_failures WHERE length(message_key) = 0 AND lost > 0""",
+        "extend_expired": """UPDATE {table} SET expires_at = expires_at + ?, token = ?
+WHERE expires_at BETWEEN ? AND ? AND consumer = ? AND token <> ? {keep}""",
     },
     "sqlite": {
         "schema": """-- The kvonce SQL inbox for SQLite, schema version 1. Times are Unix times in milliseconds.
@@ -263,7 +290,8 @@ INSERT INTO kvonce_inbox_schema (version) VALUES (1) ON CONFLICT DO NOTHING;""",
 VALUES (?, ?, ?, ?, 'pending', ?, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)
 ON CONFLICT (id) DO UPDATE SET token = m.token
 RETURNING token, state, fingerprint, result""",
-        "reclaim": """UPDATE kvonce_inbox_messages SET state = 'pending', token = ?, result = NULL, expires_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ? WHERE id = ?""",
+        "reclaim": """UPDATE kvonce_inbox_messages SET state = 'pending', fingerprint = ?, token = ?, result = NULL, expires_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?
+WHERE id = ?""",
         "reclaim_entity": """UPDATE kvonce_inbox_entities SET token = ? WHERE id = ? AND token = ?""",
         "advance": """INSERT INTO kvonce_inbox_entities AS e (id, consumer, entity, last_sequence, token, expires_at)
 VALUES (?, ?, ?, ?, ?, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)
@@ -297,7 +325,7 @@ RETURNING failures, lost, crashes, running, alone, last_error""",
         "readmit": """UPDATE kvonce_inbox_messages SET state = 'released' WHERE id = ? AND fingerprint = ? AND state = 'dead'""",
         "count_done": """SELECT COUNT(*) FROM kvonce_inbox_messages WHERE id = ? AND state = 'done'""",
         "count_retained": """SELECT COUNT(*) FROM kvonce_inbox_messages
-WHERE id = ? AND (state NOT IN ('done', 'stale') OR expires_at > CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)""",
+WHERE id = ? AND state <> 'discarded' AND (state NOT IN ('done', 'stale') OR expires_at > CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + ?)""",
         "import_keys": """INSERT INTO kvonce_inbox_messages AS m (id, consumer, message_key, fingerprint, state, token, result, expires_at)
 VALUES {rows}
 ON CONFLICT (id) DO UPDATE SET expires_at = CASE WHEN m.state IN ('done', 'stale') AND m.expires_at < excluded.expires_at
@@ -307,5 +335,17 @@ RETURNING id, token, state""",
         "find_expired": """SELECT COUNT(*) AS found, COALESCE(MAX(expires_at), 0) AS last_expiry FROM (
   SELECT expires_at FROM {table} WHERE expires_at >= ? {keep} ORDER BY expires_at LIMIT 500
 ) AS oldest WHERE expires_at <= CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)""",
+        "add_retention": """INSERT INTO kvonce_inbox_failures (id, consumer, message_key, failures, expires_at)
+SELECT ?, ?, X'', 1209600000, CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + 1209600000 WHERE {retention} <> 1209600000 ON CONFLICT (id) DO NOTHING""",
+        "set_retention": """UPDATE kvonce_inbox_failures SET
+  lost = CASE WHEN lost > 0 AND crashes + 2 * failures > CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) THEN lost ELSE 0 END + {retention} - failures,
+  crashes = CASE WHEN {retention} > failures THEN CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) ELSE crashes END,
+  failures = {retention},
+  expires_at = CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER) + {retention} + {retention} + 1209600000
+WHERE id = ?""",
+        "find_raises": """SELECT consumer, failures AS retention, crashes AS raised_at, lost AS extension
+FROM kvonce_inbox_failures WHERE length(message_key) = 0 AND lost > 0""",
+        "extend_expired": """UPDATE {table} SET expires_at = expires_at + ?, token = ?
+WHERE expires_at BETWEEN ? AND ? AND consumer = ? AND token <> ? {keep}""",
     },
 }

@@ -15,7 +15,7 @@ public enum Dialect {
     POSTGRES("^(28...|42501)$", "^(42...|3D000|3F000|26000)$", "^(40...|53...|57P0.|55P03|25006)$"),
     /** MySQL 8.0, MariaDB 10.6 or later. */
     MYSQL("^(1044|1045|1142|1143|1227|1370|1698)$", "^(1046|1049|1054|1064|1146|1305|1665)$",
-            "^(1020|1205|1213|3572|1021|1040|1114|1053|1927|1290|1792|1836)$"),
+            "^(1020|1205|1213|3572|3101|1021|1040|1114|1053|1927|1290|1792|1836)$"),
     /** SQLite 3.35 or later. */
     SQLITE("readonly database|not authorized", "no such |has no column|syntax error|not a database",
             "database (table )?is locked|disk is full|disk I/O error");

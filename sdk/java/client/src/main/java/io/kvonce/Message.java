@@ -4,7 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 /** The identity and content of a message. It is immutable: each {@code with} method returns a copy. */
 public final class Message {
-    private static final int MAX_KEY_BYTES = 4096;
+    static final int MAX_KEY_BYTES = 4096;
     private static final int MAX_FINGERPRINT_BYTES = 64;
 
     final byte[] key;
@@ -23,7 +23,10 @@ public final class Message {
         this.correlationId = correlationId;
     }
 
-    /** Returns a message whose key is the same for every delivery, and has 1 to 4096 bytes. */
+    /**
+     * Returns a message whose key is the same for every delivery, and has 1 to 4096 bytes. A placeholder
+     * such as "null" is invalid, and so is a key that contains a rounded floating-point number.
+     */
     public static Message of(String key) {
         return of(Bytes.utf8("key", key));
     }
@@ -31,6 +34,7 @@ public final class Message {
     /** Returns a message with a binary key. */
     public static Message of(byte[] key) {
         Bytes.sized("key", key, MAX_KEY_BYTES);
+        KeyCheck.requireIdentifying("key", key);
         return new Message(key.clone(), Bytes.EMPTY, Bytes.EMPTY, Bytes.EMPTY, 0, "");
     }
 
@@ -67,6 +71,7 @@ public final class Message {
             throw KvonceException.invalid("sequence must not be negative");
         }
         byte[] bytes = Bytes.sized("entity", Bytes.utf8("entity", name), MAX_KEY_BYTES);
+        KeyCheck.requireIdentifying("entity", bytes);
         return new Message(key, body, digest, bytes, sequenceNumber, correlationId);
     }
 

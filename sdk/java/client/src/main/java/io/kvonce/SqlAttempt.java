@@ -32,6 +32,14 @@ final class SqlAttempt {
         boolean matches(byte[] other) {
             return fingerprint.length == 0 || Arrays.equals(fingerprint, other);
         }
+
+        /** Reports whether a message is the readmitted one, or the correction of a discarded one. */
+        boolean admits(byte[] other) {
+            if (state.equals("discarded")) {
+                return !Arrays.equals(fingerprint, other);
+            }
+            return state.equals("released") && matches(other);
+        }
     }
 
     SqlAttempt(SqlInbox inbox, Connection connection, Message message) {
@@ -141,8 +149,8 @@ final class SqlAttempt {
         if (Arrays.equals(row.token, token)) {
             return null;
         }
-        if (row.state.equals("released") && row.matches(fingerprint)) {
-            jdbc.update(sql.get("reclaim"), token, inbox.retentionMillis, id);
+        if (row.admits(fingerprint)) {
+            jdbc.update(sql.get("reclaim"), fingerprint, token, inbox.retentionMillis, id);
             if (message.entity.length > 0) { // An uncertain attempt must not make its own message stale.
                 jdbc.update(sql.get("reclaim_entity"), token, inbox.rowId(message.entity), row.token);
             }
@@ -177,6 +185,7 @@ final class SqlAttempt {
             case "stale" -> new Receipt<>(Receipt.Status.STALE, null);
             case "dead" ->
                 throw rejected("DEAD", "the message was rejected permanently: " + new String(row.result, UTF_8));
+            case "discarded" -> throw rejected("DEAD", "an operator has discarded the message");
             default -> throw KvonceException.unknown(
                     "UNCERTAIN", "a handler committed before it finished, so the message may be partly applied", null);
         };

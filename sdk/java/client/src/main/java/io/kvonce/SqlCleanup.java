@@ -1,9 +1,10 @@
 package io.kvonce;
 
+import java.util.List;
 import javax.sql.DataSource;
 
 /** Deletes the expired rows of one of the inbox's tables. */
-record SqlCleanup(DataSource source, Statements sql, String table, boolean citus) {
+record SqlCleanup(DataSource source, Statements sql, String table, boolean citus, List<RetentionRaise> raises) {
     private static final int BATCH = 500; // the limit in the statements "find_expired" and "cleanup"
 
     private record Batch(long found, long first, long last) { }
@@ -21,7 +22,7 @@ record SqlCleanup(DataSource source, Statements sql, String table, boolean citus
             if (batch.found < BATCH || !Durations.sleep(pauseFactor * (Durations.now() - start))) {
                 return deleted;
             }
-            first = rows > 0 ? batch.last : batch.last + 1; // Pass the rows that other transactions hold.
+            first = rows > 0 ? batch.last : batch.last + 1; // Pass the rows that were extended, or are locked.
         }
     }
 
@@ -35,6 +36,9 @@ record SqlCleanup(DataSource source, Statements sql, String table, boolean citus
         return Jdbc.transact(source, sql.dialect, jdbc -> {
             if (citus) {
                 jdbc.execute(sql.get("limit_lock_waits"));
+            }
+            for (RetentionRaise raise : raises) {
+                raise.extendExpired(jdbc, statement("extend_expired"), table, batch.first, batch.last);
             }
             return jdbc.update(statement(citus ? "cleanup_citus" : "cleanup"), batch.first, batch.last);
         });

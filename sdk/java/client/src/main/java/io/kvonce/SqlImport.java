@@ -92,10 +92,10 @@ final class SqlImport<K> {
         try {
             if (key instanceof String text) {
                 checkText(text);
-                return Message.of(text).key;
+                return Bytes.sized("key", Bytes.utf8("key", text), Message.MAX_KEY_BYTES);
             }
             if (key instanceof byte[] bytes) {
-                return Message.of(bytes).key;
+                return Bytes.sized("key", bytes.clone(), Message.MAX_KEY_BYTES);
             }
             throw KvonceException.invalid(
                     "key must be a String or byte[], not " + (key == null ? null : key.getClass().getSimpleName()));
@@ -133,7 +133,7 @@ final class SqlImport<K> {
         for (Input<K> input : batch) {
             switch (states.get(input.id)) {
                 case "done", "stale" -> finished++;
-                case "dead" -> rejected.add(new ImportReport.Rejected<>(input.key, "dead"));
+                case "dead", "discarded" -> rejected.add(new ImportReport.Rejected<>(input.key, "dead"));
                 default -> rejected.add(new ImportReport.Rejected<>(input.key, "unfinished"));
             }
         }

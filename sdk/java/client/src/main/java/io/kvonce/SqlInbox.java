@@ -221,6 +221,8 @@ public final class SqlInbox {
             tables.checkOnce(jdbc);
             return tables.askCitus(jdbc, "is_distributed");
         });
-        return TABLES.stream().mapToLong(table -> new SqlCleanup(source, sql, table, citus).run()).sum();
+        List<RetentionRaise> raises =
+                Jdbc.transact(source, sql.dialect, jdbc -> RetentionRaise.recordRetention(jdbc, this));
+        return TABLES.stream().mapToLong(table -> new SqlCleanup(source, sql, table, citus, raises).run()).sum();
     }
 }

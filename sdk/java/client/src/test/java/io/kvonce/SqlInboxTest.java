@@ -257,6 +257,48 @@ class SqlInboxTest extends Database {
     }
 
     @Test
+    void storedKeysAndEntitiesFollowARaisedRetention() throws Exception {
+        deliver(MESSAGE.withEntity("account", 1));
+        inbox.withRetention(Duration.ofDays(35)).cleanup(source);
+        SqlInbox other = SqlInbox.of(dialect, "other").withTablePrefix(prefix);
+        List<Long> deleted = new ArrayList<>();
+        for (int days : List.of(34, 2, 33, 2)) {
+            long millis = Duration.ofDays(days).toMillis();
+            commit("UPDATE $_messages SET expires_at = expires_at - " + millis);
+            commit("UPDATE $_entities SET expires_at = expires_at - " + millis);
+            deleted.add(other.cleanup(source));
+        }
+        assertEquals(List.of(0L, 1L, 0L, 1L), deleted);
+    }
+
+    @Test
+    void discardedMessageStaysRejectedAndItsCorrectionIsApplied() throws Exception {
+        deliver(MESSAGE, c -> { });
+        commit("UPDATE $_messages SET state = 'discarded'");
+        Checks.failsWith("DEAD", () -> deliver(MESSAGE));
+        Message corrected = MESSAGE.withBody("USD 6");
+        deliver(corrected);
+        assertEquals(Receipt.Status.DUPLICATE, deliver(corrected));
+        Checks.failsWith("CONFLICT", () -> deliver(MESSAGE));
+        assertEquals(1, count("$_effects"));
+    }
+
+    @Test
+    void keysThatOtherMessagesWouldShareAreInvalidButCanBeImported() {
+        for (String key : List.of("null", "order/" + (double) 1234567890123456789L)) {
+            Checks.failsWith("INVALID_ARGUMENT", () -> Message.of(key));
+            Checks.failsWith("INVALID_ARGUMENT", () -> MESSAGE.withEntity(key, 1));
+            assertEquals(1, inbox.importKeys(source, List.of(key)).imported());
+        }
+        assertEquals("user/null", Message.of("user/null").key());
+    }
+
+    @Test
+    void conflictOfGroupReplicationIsTransient() {
+        assertTrue(Dialect.MYSQL.isTransient(new SQLException("Plugin instructed a rollback", "40000", 3101)));
+    }
+
+    @Test
     void failuresAreCountedUntilTheyAreForgotten() {
         assertEquals(1, inbox.countFailure(source, MESSAGE, "first"));
         assertEquals(2, inbox.countFailure(source, MESSAGE, "\0é".repeat(5000)));

@@ -130,7 +130,8 @@ final class InboxTables {
         targets.forEach((direct, target) -> {
             try {
                 DataSource source = Objects.requireNonNullElse(target.wrapped, direct);
-                target.consumers.values().stream().findAny().ifPresent(tables -> tables.inbox.cleanup(source));
+                // Each consumer's cleanup also records its retention, so that its keys follow a raise.
+                target.consumers.values().forEach(tables -> tables.inbox.cleanup(source));
             } catch (RuntimeException e) {
                 target.consumers.clear(); // The application may have closed a tenant's pool.
                 LOG.warn("Cannot delete expired keys; retrying after the next message: {}", e.getMessage());

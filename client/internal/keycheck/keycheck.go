@@ -1,0 +1,35 @@
+// Package keycheck recognizes message keys and entities that unrelated messages would share.
+package keycheck
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
+)
+
+// roundedNumber matches a floating-point number of 10^16 or more, as the supported languages print it.
+// It is too large to hold every integer.
+var roundedNumber = regexp.MustCompile(`\d\.\d{8,16}(e\+|E)(1[6-9]|[2-9]\d)\b`)
+
+// Problem returns why a message's key or entity cannot identify it, or "" if both can. The SDKs apply
+// the same rules.
+func Problem(key, entity string) string {
+	if problem := problemOf("key", key); problem != "" {
+		return problem
+	}
+	return problemOf("entity", entity)
+}
+
+func problemOf(field, value string) string {
+	switch {
+	case idempotencykey.Unset(value):
+		return fmt.Sprintf("the %s %q looks like a missing field, which other messages would share; "+
+			"check that the field is set, or add a prefix if that is its real value", field, value)
+	case strings.Contains(value, ".") && roundedNumber.MatchString(value):
+		return fmt.Sprintf("the %s contains a rounded number, which other messages would share; "+
+			"decode the ID as an integer or a string", field)
+	}
+	return ""
+}

@@ -1,0 +1,29 @@
+package io.kvonce;
+
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+
+import java.util.Set;
+import java.util.regex.Pattern;
+
+/** Recognizes message keys and entities that unrelated messages would share. */
+final class KeyCheck {
+    /** What programming languages print for a variable without a value. */
+    private static final Set<String> UNSET = Set.of("undefined", "null", "NaN", "None", "nil", "<nil>");
+    /** A floating-point number of 10^16 or more is too large to hold every integer. */
+    private static final Pattern ROUNDED_NUMBER = Pattern.compile("\\d\\.\\d{8,16}(e\\+|E)(1[6-9]|[2-9]\\d)\\b");
+
+    private KeyCheck() { }
+
+    /** Throws for a placeholder or a rounded number, as every other client does. */
+    static void requireIdentifying(String kind, byte[] name) {
+        String text = new String(name, ISO_8859_1);
+        if (UNSET.contains(text)) {
+            throw KvonceException.invalid("the " + kind + " \"" + text + "\" looks like a missing field, which other "
+                    + "messages would share; check that the field is set, or add a prefix if that is its real value");
+        }
+        if (text.contains(".") && ROUNDED_NUMBER.matcher(text).find()) {
+            throw KvonceException.invalid("the " + kind + " contains a rounded number, which other messages would "
+                    + "share; decode the ID as an integer or a string");
+        }
+    }
+}

@@ -1,0 +1,53 @@
+// Recognizes message keys and entities that unrelated messages would share.
+
+import { Buffer } from "node:buffer";
+
+import { invalid } from "../core/errors.js";
+
+/** What programming languages print for a variable without a value. */
+export const UNSET = ["undefined", "null", "NaN", "None", "nil", "<nil>"];
+
+/** A floating-point number of 10^16 or more is too large to hold every integer. */
+const ROUNDED_NUMBER = /\d\.\d{8,16}(e\+|E)(1[6-9]|[2-9]\d)\b/;
+
+/** The parts of a message from which a key can be derived. */
+export interface KeySource {
+  body?: Uint8Array | undefined;
+  headers?: unknown;
+}
+
+/** Returns the name, unless it is a placeholder or contains a rounded number. */
+export function requireIdentifying<T extends Uint8Array>(kind: string, name: T, source: KeySource): T {
+  const text = toLatin1(name);
+  if (UNSET.includes(text)) {
+    throw invalid(
+      `the ${kind} "${text}" looks like a missing field, which other messages would share; ` +
+        "check that the field is set, or add a prefix if that is its real value",
+    );
+  }
+  if (ROUNDED_NUMBER.test(text) || longIntegers(text).some((digits) => isRounded(digits, source))) {
+    throw invalid(
+      `the ${kind} contains a rounded number, which other messages would share; ` +
+        "read an ID above 2^53 as text, or have the producer send it as a string",
+    );
+  }
+  return name;
+}
+
+/** Reports whether amqplib or `JSON.parse` has made these digits from a number that it cannot represent. */
+function isRounded(digits: string, { body, headers }: KeySource): boolean {
+  const value = Number(digits);
+  if (Number.isSafeInteger(value) || !Number.isFinite(value)) return false;
+  if (digits !== `${value}` && digits !== `${BigInt(value)}`) return false;
+  if (Object.values(headers ?? {}).some((each) => each === value || each === -value)) return true;
+  const inBody = body ? longIntegers(toLatin1(body)) : [];
+  return !inBody.includes(digits) && inBody.map(Number).includes(value);
+}
+
+function longIntegers(text: string): string[] {
+  return text.match(/\d{16,}/g) ?? [];
+}
+
+function toLatin1(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("latin1");
+}

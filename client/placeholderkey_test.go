@@ -18,7 +18,7 @@ func TestKeysThatUnrelatedMessagesWouldShareAreRejected(t *testing.T) {
 			{Key: fmt.Sprint("order/", float64(1234567890123456789))},
 			{Key: "a", Entity: "undefined", Sequence: 1},
 		} {
-			_, err := c.Handle(t.Context(), m, func(context.Context, *Work) error { return nil })
+			_, err := c.Handle(t.Context(), m, func(context.Context, *Work) ([]byte, error) { return nil, nil })
 			require.ErrorIs(t, err, ErrInvalid, m.Key)
 			_, err = c.Process(t.Context(), m, f.Txn())
 			require.ErrorIs(t, err, ErrInvalid, m.Key)

@@ -11,7 +11,7 @@ import (
 
 // roundedNumber matches a floating-point number of 10^16 or more, as the supported languages print it.
 // It is too large to hold every integer.
-var roundedNumber = regexp.MustCompile(`\d\.\d{8,16}(e\+|E)(1[6-9]|[2-9]\d)\b`)
+var roundedNumber = regexp.MustCompile(`\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b`)
 
 // Problem returns why a message's key or entity cannot identify it, or "" if both can. The SDKs apply
 // the same rules.

@@ -9,7 +9,7 @@ UNSET = ("undefined", "null", "NaN", "None", "nil", "<nil>")
 
 _UNSET_BYTES = frozenset(each.encode() for each in UNSET)
 # A floating-point number of 10^16 or more is too large to hold every integer.
-_ROUNDED_NUMBER = re.compile(rb"\d\.\d{8,16}(e\+|E)(1[6-9]|[2-9]\d)\b")
+_ROUNDED_NUMBER = re.compile(rb"\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b")
 
 
 def require_identifying(kind: str, name: bytes) -> None:

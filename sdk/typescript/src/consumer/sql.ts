@@ -159,23 +159,26 @@ export class SqlConsumer<C = any> extends Consumer<C> {
    * handler's later statements has then committed, so it must not run again.
    */
   async #markUncertain(job: Job, client: SqlClient): Promise<boolean> {
-    const { retentionMs, rowId, sql } = this.#tables;
     try {
-      const token = randomBytes(16);
-      if ((await this.#claim(job, client, token)).isUndecided) {
-        await client.query(sql("reclaim"), [Buffer.from(job.fingerprint), token, retentionMs, rowId(job.key)]);
-      }
+      await this.#claim(job, client);
       return true;
     } catch {
       return false;
     }
   }
 
-  async #claim({ key, fingerprint }: Job, client: SqlClient, token: Buffer): Promise<{ isUndecided: boolean }> {
+  /** Makes a failed message's row pending, unless it has been decided. Reports whether it did. */
+  async #claim(job: Job, client: SqlClient): Promise<boolean> {
     const { consumer, retentionMs, rowId, sql } = this.#tables;
-    const values = [rowId(key), consumer, key, Buffer.from(fingerprint), token, retentionMs];
-    const [holder, state, stored] = (await queryRow(client, sql("claim"), values)) as [Buffer, string, Buffer];
-    return { isUndecided: token.equals(holder) || canReclaim(state, stored, fingerprint) };
+    const id = rowId(job.key);
+    const fingerprint = Buffer.from(job.fingerprint);
+    const token = randomBytes(16);
+    const row = await queryRow(client, sql("claim"), [id, consumer, job.key, fingerprint, token, retentionMs]);
+    const [holder, state, stored] = row as [Buffer, string, Buffer];
+    if (token.equals(holder)) return true;
+    if (!canReclaim(state, stored, fingerprint)) return false;
+    await client.query(sql("reclaim"), [fingerprint, token, retentionMs, id]);
+    return true;
   }
 
   /** A handler that always commits would make the whole backlog uncertain. */
@@ -206,7 +209,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
       reason = `attempts exhausted (limit ${this.maxAttempts}): ${reason}`;
     }
     await client.query(sql("delete_failures"), [id]);
-    const { isUndecided } = await this.#claim(job, client, randomBytes(16));
+    const isUndecided = await this.#claim(job, client);
     if (!isUndecided) return ["waiting", cause]; // The next attempt finds what has happened.
     await client.query(sql("reject"), [Buffer.from(reason), id]);
     await this.#pinEntity(job, client);

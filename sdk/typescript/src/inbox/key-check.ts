@@ -8,7 +8,7 @@ import { invalid } from "../core/errors.js";
 export const UNSET = ["undefined", "null", "NaN", "None", "nil", "<nil>"];
 
 /** A floating-point number of 10^16 or more is too large to hold every integer. */
-const ROUNDED_NUMBER = /\d\.\d{8,16}(e\+|E)(1[6-9]|[2-9]\d)\b/;
+const ROUNDED_NUMBER = /\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b/;
 
 /** The parts of a message from which a key can be derived. */
 export interface KeySource {

@@ -10,7 +10,7 @@ final class KeyCheck {
     /** What programming languages print for a variable without a value. */
     private static final Set<String> UNSET = Set.of("undefined", "null", "NaN", "None", "nil", "<nil>");
     /** A floating-point number of 10^16 or more is too large to hold every integer. */
-    private static final Pattern ROUNDED_NUMBER = Pattern.compile("\\d\\.\\d{8,16}(e\\+|E)(1[6-9]|[2-9]\\d)\\b");
+    private static final Pattern ROUNDED_NUMBER = Pattern.compile("\\d\\.\\d{8,17}(e\\+|E)(1[6-9]|[2-9]\\d)\\b");
 
     private KeyCheck() { }
 

@@ -13,4 +13,9 @@ export async function charge(order, key) {
 
 export const userOf = (req) => Buffer.from(req.get("X-User") ?? ANONYMOUS, "latin1").toString();
 
+export function authenticate(req, _res, next) {
+  req.user = { id: userOf(req) };
+  next();
+}
+
 export const limitRate = (_req, _res, next) => next();

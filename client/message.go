@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/client/internal/keycheck"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/internal/wire/codes"
+	"github.com/kvonce/kvonce/internal/wire/keycheck"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/keycheck"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
+	"github.com/kvonce/kvonce/internal/wire/keycheck"
 )
 
 // Message is a message delivered by a queue.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
+	"github.com/kvonce/kvonce/internal/wire/keycheck"
 )
 
 // Anonymous declares that an endpoint is public. Message keys have the empty principal in its place.
@@ -45,12 +45,12 @@ func placeholderIn(principal string) (placeholder string, only bool) {
 	words := strings.FieldsFunc(principal, func(c rune) bool {
 		return c <= unicode.MaxASCII && !unicode.IsLetter(c) && !unicode.IsDigit(c)
 	})
-	only = len(words) > 0 && !slices.ContainsFunc(words, func(word string) bool { return !idempotencykey.Unset(word) })
+	only = len(words) > 0 && !slices.ContainsFunc(words, func(word string) bool { return !keycheck.Unset(word) })
 	parts := strings.FieldsFunc(principal, func(c rune) bool { return strings.ContainsRune(":/|", c) })
 	if only {
 		parts = append(parts, words...)
 	}
-	if i := slices.IndexFunc(parts, idempotencykey.Unset); i >= 0 {
+	if i := slices.IndexFunc(parts, keycheck.Unset); i >= 0 {
 		return parts[i], only
 	}
 	return "", false

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
+	"github.com/kvonce/kvonce/internal/wire/keycheck"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 )
 
@@ -84,7 +85,7 @@ func (r *Request) findKey() (key string, err error) {
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("cannot determine the request's key: %w", err)
-	case idempotencykey.Unset(key):
+	case keycheck.Unset(key):
 		return "", fmt.Errorf("key %s looks like an unset variable; give each request a unique key", key)
 	}
 	return key, nil

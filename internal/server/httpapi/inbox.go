@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
+	"github.com/kvonce/kvonce/internal/wire/keycheck"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -58,7 +59,7 @@ func (a *api) inboxCall(w http.ResponseWriter, r *request) *problem.Details {
 	if err != nil {
 		return badRequest("invalid request body: %v", err)
 	}
-	if (name == "process" || name == "begin") && idempotencykey.Unset(string(r.key)) {
+	if (name == "process" || name == "begin") && keycheck.Unset(string(r.key)) {
 		return unsetKeyProblem(r.key)
 	}
 	if !r.namesClient() { // The limit can change, but a sequenced write must be the same in every attempt.

@@ -3,7 +3,7 @@ package httpapi
 import (
 	"net/http"
 
-	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
+	"github.com/kvonce/kvonce/internal/wire/keycheck"
 	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -34,7 +34,7 @@ func (a *api) readBatch(r *request) (*kvoncev1.ProcessBatch, *problem.Details) {
 	}
 	isSequenced := r.namesClient()
 	for _, m := range messages {
-		if idempotencykey.Unset(string(m.GetMessageKey())) {
+		if keycheck.Unset(string(m.GetMessageKey())) {
 			return nil, unsetKeyProblem(m.GetMessageKey())
 		}
 		if !isSequenced { // see inboxCall

@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
-	"slices"
 	"strings"
+
+	"github.com/kvonce/kvonce/internal/wire/keycheck"
 )
 
 // MaxBytes is the maximum length of a key.
@@ -28,13 +29,6 @@ var (
 	unquote = strings.NewReplacer(`\\`, `\`, `\"`, `"`)
 )
 
-// unset lists the strings that programming languages print for a variable without a value. If these
-// strings were accepted as keys, unrelated requests would look like duplicates.
-var unset = []string{"undefined", "null", "NaN", "None", "nil", "<nil>"}
-
-// Unset reports whether key looks like an unset variable, such as "undefined" or "null".
-func Unset(key string) bool { return slices.Contains(unset, key) }
-
 // Parse returns the Idempotency-Key of a request, or "" if the header is absent.
 func Parse(h http.Header) (string, error) {
 	values := h.Values("Idempotency-Key")
@@ -51,7 +45,7 @@ func Parse(h http.Header) (string, error) {
 		return "", fmt.Errorf(`Idempotency-Key must appear once, with 1 to %d ASCII characters; `+
 			`quote a key that contains spaces, as in "order 9527"`, MaxBytes)
 	}
-	if Unset(text) {
+	if keycheck.Unset(text) {
 		return "", fmt.Errorf("Idempotency-Key %s looks like an unset variable; give each request a unique key", text)
 	}
 	return text, nil

@@ -1,13 +1,19 @@
-// Package keycheck recognizes message keys and entities that unrelated messages would share.
+// Package keycheck recognizes keys that unrelated messages or requests would share.
 package keycheck
 
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
-
-	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
 )
+
+// unset lists the strings that programming languages print for a variable without a value. If these
+// strings were accepted as keys, unrelated requests would look like duplicates.
+var unset = []string{"undefined", "null", "NaN", "None", "nil", "<nil>"}
+
+// Unset reports whether key looks like an unset variable, such as "undefined" or "null".
+func Unset(key string) bool { return slices.Contains(unset, key) }
 
 // roundedNumber matches a floating-point number of 10^16 or more, as the supported languages print it.
 // It is too large to hold every integer.
@@ -24,7 +30,7 @@ func Problem(key, entity string) string {
 
 func problemOf(field, value string) string {
 	switch {
-	case idempotencykey.Unset(value):
+	case Unset(value):
 		return fmt.Sprintf("the %s %q looks like a missing field, which other messages would share; "+
 			"check that the field is set, or add a prefix if that is its real value", field, value)
 	case strings.Contains(value, ".") && roundedNumber.MatchString(value):

@@ -22,7 +22,7 @@ func (x *Inbox) Cleanup(ctx context.Context) (deleted int64, err error) {
 	if err := x.detectCitus(ctx); err != nil {
 		return 0, err
 	}
-	raises, err := x.recordRetention(ctx)
+	raises, err := x.updateRaises(ctx)
 	if err != nil {
 		return 0, err
 	}

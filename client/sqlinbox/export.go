@@ -16,7 +16,8 @@ import (
 )
 
 var exportedStates = map[string]string{stateDone: transfer.Completed, stateStale: transfer.Stale,
-	stateDead: transfer.Dead, stateReleased: transfer.Released, statePending: transfer.Uncertain}
+	stateDead: transfer.Dead, stateReleased: transfer.Released, statePending: transfer.Uncertain,
+	stateDiscarded: transfer.Dead}
 
 var errWriterFailed = errors.New("the export accepts no more items")
 
@@ -110,6 +111,7 @@ func scanMessage(rows *sql.Rows) (transfer.Item, error) {
 	var fingerprint, result, lastError []byte
 	err := rows.Scan(&key, &state, &fingerprint, &result, &item.Failures, &item.LostGrants, &item.Crashes, &lastError)
 	item.Key, item.State = transfer.Text(key), exportedStates[state]
+	item.Final = state == stateDiscarded
 	item.Fingerprint, item.AnyFingerprint = fingerprint, len(fingerprint) == 0
 	switch {
 	case state == stateDone:

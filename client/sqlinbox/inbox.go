@@ -35,6 +35,7 @@ type Inbox struct {
 	staleLog    *logthrottle.Counter
 	waitLog     *logthrottle.Logger
 	distributed atomic.Bool // whether Citus manages the tables
+	handling    atomic.Bool // whether it has been used for messages, and not only for maintenance
 	requests    *sqlrequest.Store
 	// lasting holds the prepared statements of the middleware and of Process, which have no end at
 	// which to close them. It is nil until their first maintenance.
@@ -57,6 +58,7 @@ type config struct {
 	prefix          string
 	schemaName      string
 	retention       time.Duration
+	retentionSet    bool
 	isolation       sql.IsolationLevel
 	handlerTimeout  time.Duration
 	maxAttempts     int
@@ -79,7 +81,9 @@ func WithSchema(name string) Option { return func(c *config) { c.schemaName = na
 // WithRetention sets how long a message's key is retained, by the database's clock. A later
 // duplicate is applied again. An entity's sequence is retained twice as long. Stored keys follow a
 // raise from this inbox's first [Inbox.Cleanup].
-func WithRetention(d time.Duration) Option { return func(c *config) { c.retention = d } }
+func WithRetention(d time.Duration) Option {
+	return func(c *config) { c.retention, c.retentionSet = d, true }
+}
 
 // WithIsolation sets the isolation level of the transactions that [Inbox.Run], [Inbox.Process] and
 // the HTTP middleware pass to a handler. The default is the database's. Deduplication is safe at

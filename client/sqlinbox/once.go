@@ -26,8 +26,8 @@ import (
 //
 // If h does not run because of the message's record, the error matches [consume.ErrConflict],
 // [consume.ErrStale], [consume.ErrDead] or [consume.ErrUncertain]. It never matches them because of an
-// error of h. Call [Inbox.Cleanup] regularly, unless a process calls [Inbox.Run] on the same
-// tables. No other goroutine may write in tx during the call, because a rollback would undo that too.
+// error of h. Call [Inbox.Cleanup] regularly, unless a process calls [Inbox.Run] for the same
+// consumer. No other goroutine may write in tx during the call, because a rollback would undo that too.
 //
 // A joined pool cannot find tx, so the attempt fails if h writes through one outside the transaction of
 // a request or message. Use [Inbox.Process] for such a handler.

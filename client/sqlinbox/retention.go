@@ -17,22 +17,36 @@ type retentionRaise struct {
 	extension int64
 }
 
-// recordRetention stores this consumer's retention, and returns the raises of all consumers.
-func (x *Inbox) recordRetention(ctx context.Context) (raises []retentionRaise, err error) {
+// markHandling reads first, so that concurrent messages do not all write to one cache line.
+func (x *Inbox) markHandling() {
+	if !x.handling.Load() {
+		x.handling.Store(true)
+	}
+}
+
+// updateRaises records this consumer's retention, and returns the raises of all consumers.
+func (x *Inbox) updateRaises(ctx context.Context) (raises []retentionRaise, err error) {
 	ctx, cancel := context.WithTimeout(ctx, cleanupInterval)
 	defer cancel()
-	id := x.rowID("")
 	err = x.housekeep(ctx, func(s session) error {
-		if err := s.execWithRetention("add_retention", id, []byte(x.consumer)); err != nil {
-			return err
-		}
-		if err := s.execWithRetention("set_retention", id); err != nil {
+		if err := s.recordRetention(); err != nil {
 			return err
 		}
 		raises, err = s.findRaises()
 		return err
 	})
 	return raises, err
+}
+
+func (s session) recordRetention() error {
+	if !s.retentionSet && !s.handling.Load() { // A cleanup job need not know the workers' retention.
+		return nil
+	}
+	id := s.rowID("")
+	if err := s.execWithRetention("add_retention", id, []byte(s.consumer)); err != nil {
+		return err
+	}
+	return s.execWithRetention("set_retention", id)
 }
 
 func (s session) execWithRetention(name string, args ...any) error {

@@ -34,6 +34,7 @@ func (x *Inbox) Run(ctx context.Context, source consume.Source, h Handler, optio
 
 func (w *worker) run(ctx context.Context, source consume.Source, options []consume.RunOption) error {
 	defer w.close()
+	w.markHandling()
 	cleaning, stop := context.WithCancel(ctx)
 	var cleaner sync.WaitGroup
 	cleaner.Go(func() { w.keepClean(cleaning) })

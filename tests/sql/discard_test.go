@@ -84,15 +84,19 @@ func TestRetryUndoesADiscard(t *testing.T) {
 	})
 }
 
-func TestExportOmitsDiscardedMessagesAndTheRetentionRecord(t *testing.T) {
+func TestDiscardedMessageStaysRejectedAfterAnExport(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
-		inbox := b.retaining(35)
+		ctx, inbox := t.Context(), b.retaining(35)
 		b.discardPayment(inbox)
-		b.apply(inbox, payment(1))
 		var file bytes.Buffer
-		items, err := inbox.Export(t.Context(), &file, inboxfile.ExportOptions{Live: true})
+		items, err := inbox.Export(ctx, &file, inboxfile.ExportOptions{})
 		require.NoError(t, err)
-		require.EqualValues(t, 1, items)
-		require.Contains(t, file.String(), `"retention_ms":3024000000,`)
+		require.EqualValues(t, 1, items, "the record of the retention is not a message")
+
+		b.exec("DELETE FROM kvonce_inbox_messages")
+		_, err = inbox.Import(ctx, &file, inboxfile.ImportOptions{ClosedAsStale: true})
+		require.NoError(t, err)
+		_, err = b.once(inbox, payment(0), credit)
+		require.ErrorIs(t, err, client.ErrStale)
 	})
 }

@@ -76,6 +76,23 @@ func TestAnotherConsumersCleanupRespectsARaise(t *testing.T) {
 	})
 }
 
+func TestCleanupJobWithoutARetentionKeepsARaise(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		b.apply(b.open(), payment(0))
+		b.retaining(35)
+		b.requireLifetime(b.open(), "messages", 35)
+	})
+}
+
+func TestWorkerThatReturnsToTheDefaultRaisesTheRetention(t *testing.T) {
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		b.apply(b.retaining(2), payment(0))
+		worker := b.open()
+		b.apply(worker, payment(0))
+		b.requireLifetime(worker, "messages", 14)
+	})
+}
+
 func TestRaisesAddUp(t *testing.T) {
 	onEach(t, allDialects, func(t *testing.T, b *bank) {
 		b.apply(b.retaining(2), payment(0))

@@ -95,12 +95,13 @@ func (c *Call) Refusal() error {
 	return c.refusal
 }
 
-// explain returns the attempt's error for the handler's, which may be nil or hide the remedy.
+// explain returns the attempt's error for the handler's, which may be nil or hide the remedy. It drops
+// a verdict such as GiveUp, because the program is at fault and not the message.
 func (c *Call) explain(err error) error {
 	switch refusal := c.Refusal(); {
-	case refusal == nil || errors.Is(err, refusal):
+	case refusal == nil:
 		return err
-	case err == nil:
+	case err == nil || errors.Is(err, refusal):
 		return refusal
 	default:
 		return fmt.Errorf("%w; the handler then returned: %v", refusal, err)

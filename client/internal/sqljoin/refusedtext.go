@@ -13,6 +13,8 @@ import (
 
 var (
 	controlsSession = startsWith(`(?:SET|SHOW|BEGIN|START|COMMIT|ROLLBACK|SAVEPOINT|RELEASE)\b`)
+	inspects        = startsWith(`(?:VALUES|TABLE|EXPLAIN|DESCRIBE|PRAGMA)\b`)
+	jsonFunction    = regexp.MustCompile(`(?i)\bjsonb?_\w+\s*\(`)
 	laterWrite      = regexp.MustCompile(`(?i);\s*(?:INSERT|UPDATE|DELETE|MERGE|REPLACE|CALL)\s`)
 	runsBlock       = startsWith(`DO\b`)
 	dollarQuoted    = regexp.MustCompile(`(?s)\$(?:[A-Za-z_]\w*)?\$.*?\$(?:[A-Za-z_]\w*)?\$`)
@@ -37,7 +39,11 @@ func evidentlyWrites(statement string) bool {
 	if laterWrite.MatchString(statement) {
 		return true
 	}
-	return !controlsSession.MatchString(statement) && isWrite(statement)
+	if controlsSession.MatchString(statement) || inspects.MatchString(statement) {
+		return false
+	}
+	// isWrite knows only some of the built-in JSON functions, and its rules are frozen.
+	return isWrite(jsonFunction.ReplaceAllString(statement, "unnest("))
 }
 
 func takesSessionLock(dialect string, text []string) bool {

@@ -19,6 +19,10 @@ func TestOnlyEvidentWritesAreRefused(t *testing.T) {
 		"WITH b AS (SELECT 'insert into c; delete d') SELECT * FROM b":    false,
 		"WITH b AS (SELECT 1) /* do not DELETE FROM c */ SELECT a FROM b": false,
 		"SET TRANSACTION READ ONLY":                                       false,
+		"EXPLAIN SELECT * FROM a":                                         false,
+		"VALUES (1), (2)":                                                 false,
+		"PRAGMA table_info(a)":                                            false,
+		"SELECT key FROM jsonb_each($1)":                                  false,
 		"SHOW search_path":                                                false,
 	} {
 		assert.Equal(t, writes, evidentlyWrites(statement), statement)

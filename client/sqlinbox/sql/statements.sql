@@ -96,7 +96,8 @@ SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})
 
 -- A row stores its expiry, but not the retention that it was written with. So that stored rows follow a
 -- raise, each cleanup records its consumer's retention, which a client puts in place of {retention}.
--- A consumer without such a record has had the default, 14 days.
+-- A consumer without such a record has had the default, 14 days. An inbox that was given no retention
+-- and handles no messages records nothing, because it may be only a cleanup job.
 --
 -- The record is the consumer's row for the empty key in the failures table. It has the retention in
 -- "failures", the time of the last raise in "crashes", and what the older rows lack in "lost".

@@ -62,11 +62,10 @@ WHERE relation = to_regclass('kvonce_inbox_messages') AND mode = 'RowExclusiveLo
 SELECT token, message_key FROM kvonce_inbox_messages WHERE consumer = ? AND state NOT IN ('done', 'stale', 'discarded')
 -- name: export_entities
 SELECT entity, last_sequence, token, expires_at FROM kvonce_inbox_entities WHERE consumer = ?
--- The format has no state that rejects one body and accepts any other.
 -- name: export_messages
 SELECT m.message_key, state, fingerprint, result, COALESCE(failures, 0), COALESCE(lost, 0), COALESCE(crashes, 0), last_error
 FROM kvonce_inbox_messages m LEFT JOIN kvonce_inbox_failures f ON f.id = m.id AND state IN ('pending', 'released')
-WHERE m.consumer = ? AND state <> 'discarded'
+WHERE m.consumer = ?
 -- name: export_dead_letters
 SELECT message_key, state, fingerprint, result FROM kvonce_inbox_messages
 WHERE consumer = ? AND state IN ('dead', 'released')

@@ -15,6 +15,10 @@ var unset = []string{"undefined", "null", "NaN", "None", "nil", "<nil>"}
 // Unset reports whether key looks like an unset variable, such as "undefined" or "null".
 func Unset(key string) bool { return slices.Contains(unset, key) }
 
+// onlyPlaceholders matches a key that is made of such strings and punctuation, as in "None:None".
+var onlyPlaceholders = regexp.MustCompile(
+	`^[[:punct:] ]*(?:(?:` + strings.Join(unset, "|") + `|object Object)[[:punct:] ]*)+$`)
+
 // roundedNumber matches a floating-point number of 10^16 or more, as the supported languages print it.
 // It is too large to hold every integer.
 var roundedNumber = regexp.MustCompile(`\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b`)
@@ -30,9 +34,9 @@ func Problem(key, entity string) string {
 
 func problemOf(field, value string) string {
 	switch {
-	case Unset(value):
+	case onlyPlaceholders.MatchString(value):
 		return fmt.Sprintf("the %s %q looks like a missing field, which other messages would share; "+
-			"check that the field is set, or add a prefix if that is its real value", field, value)
+			"reject a message without that field, or escape the value if it is real", field, value)
 	case strings.Contains(value, ".") && roundedNumber.MatchString(value):
 		return fmt.Sprintf("the %s contains a rounded number, which other messages would share; "+
 			"decode the ID as an integer or a string", field)

@@ -95,7 +95,8 @@ def test_stored_keys_and_entities_follow_a_raised_retention(db):
             return inbox.cleanup(connection)
 
     assert deleted_after(0, db.new_inbox(retention=35 * day)) == 0
-    assert [deleted_after(days, db.new_inbox("other")) for days in (34, 2, 33, 2)] == [0, 1, 0, 1]
+    job = db.new_inbox()  # It knows no retention, so it must not cancel the raise.
+    assert [deleted_after(days, job) for days in (34, 2, 33, 2)] == [0, 1, 0, 1]
 
 
 @pytest.mark.parametrize("db", ["pymysql"], indirect=True)

@@ -32,7 +32,7 @@ def test_a_key_that_the_cluster_rejects_needs_a_dead_letter():
             assert (caught.value.action, caught.value.needs_dead_letter) == ("retry", True)
 
 
-@pytest.mark.parametrize("key", [str(None), "null", f"order/{float(1234567890123456789)}"])
+@pytest.mark.parametrize("key", [str(None), "None:None", f"order/{float(1234567890123456789)}"])
 def test_a_key_that_other_messages_would_share_needs_a_dead_letter(key):
     nodes = Nodes()
     with nodes.client() as client:

@@ -111,7 +111,7 @@ test("a key from a missing field is rejected", async () => {
 test("once rejects a key that other messages would share", async () => {
   const { client } = fakeClient(() => assert.fail("the store is not needed"));
   const body = '{"id": 1152921504606846977}';
-  for (const key of [`${undefined}`, `order/${JSON.parse(body).id}`]) {
+  for (const key of [`${undefined}`, `${undefined}-${null}`, `${{}}`, `order/${JSON.parse(body).id}`]) {
     const expected = { code: "INVALID_ARGUMENT", needsDeadLetter: true, message: /other messages would share/ };
     await assert.rejects(client.once("c", key, assert.fail, { body }), expected);
   }

@@ -14,8 +14,7 @@ let prefixes = 0;
 
 async function setUp() {
   const tablePrefix = `rows${process.pid}_${prefixes++}`;
-  const inbox = (days = 14, consumer = "payments") =>
-    new SqlInbox("postgres", consumer, { tablePrefix, retentionMs: days * DAY_MS });
+  const inbox = (days) => new SqlInbox("postgres", "payments", { tablePrefix, retentionMs: days && days * DAY_MS });
   await inbox().createSchema(pool);
   const query = (text) => pool.query(text.replaceAll("$_", `${tablePrefix}_`));
   const consumer = (handler = () => undefined, options = {}) =>
@@ -47,7 +46,7 @@ test("stored keys and entities follow a raised retention", async () => {
     for (const table of ["messages", "entities"]) {
       await query(`UPDATE $_${table} SET expires_at = expires_at - ${days * DAY_MS}`);
     }
-    return inbox(14, "other").cleanup(pool);
+    return inbox().cleanup(pool); // It knows no retention, so it must not cancel the raise.
   };
   const deleted = [];
   for (const days of [34, 2, 33, 2]) deleted.push(await deletedAfter(days));

@@ -62,7 +62,7 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     super(inbox.tables.consumer, options, ["entity"]);
     optional("entity", options.entity, checkFunction);
     this.#inbox = inbox;
-    this.#tables = inbox.tables;
+    this.#tables = { ...inbox.tables, knowsRetention: true };
     this.#database = new Database(db, this.log);
     this.#entity = options.entity;
   }

@@ -7,6 +7,9 @@ import { invalid } from "../core/errors.js";
 /** What programming languages print for a variable without a value. */
 export const UNSET = ["undefined", "null", "NaN", "None", "nil", "<nil>"];
 
+/** Such words with only punctuation around them, as in "undefined:undefined". */
+const ONLY_PLACEHOLDERS = /^[ -/:-@[-`{-~]*(?:(?:undefined|null|NaN|None|nil|object Object)[ -/:-@[-`{-~]*)+$/;
+
 /** A floating-point number of 10^16 or more is too large to hold every integer. */
 const ROUNDED_NUMBER = /\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b/;
 
@@ -19,10 +22,10 @@ export interface KeySource {
 /** Returns the name, unless it is a placeholder or contains a rounded number. */
 export function requireIdentifying<T extends Uint8Array>(kind: string, name: T, source: KeySource): T {
   const text = toLatin1(name);
-  if (UNSET.includes(text)) {
+  if (ONLY_PLACEHOLDERS.test(text)) {
     throw invalid(
       `the ${kind} "${text}" looks like a missing field, which other messages would share; ` +
-        "check that the field is set, or add a prefix if that is its real value",
+        "reject a message without that field, or escape the value if it is real",
     );
   }
   if (ROUNDED_NUMBER.test(text) || longIntegers(text).some((digits) => isRounded(digits, source))) {

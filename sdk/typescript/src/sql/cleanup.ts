@@ -2,7 +2,7 @@
 
 import { queryRow } from "./client.js";
 import { type InboxTables, type Statement, TABLES } from "./inbox-tables.js";
-import { extendExpired, recordRetention, type RetentionRaise } from "./retention.js";
+import { extendExpired, type RetentionRaise, updateRaises } from "./retention.js";
 import { askCitus } from "./tables.js";
 import type { SqlClient } from "./types.js";
 
@@ -24,7 +24,7 @@ export class Cleanup {
 
   /** Returns the number of deleted rows. */
   async deleteBatch(db: SqlClient): Promise<number> {
-    this.#raises ??= await recordRetention(db, this.tables);
+    this.#raises ??= await updateRaises(db, this.tables);
     const [found = 0, last = 0] = (await queryRow(db, this.#sql("find_expired"), [this.#first])).map(Number);
     if (found > 0) await this.#extendUpTo(db, this.#raises, last);
     const rows = found > 0 ? ((await this.#deleteUpTo(db, last)) ?? found) : 0;

@@ -10,6 +10,8 @@ export type Statement = keyof typeof STATEMENTS;
 export interface InboxTables {
   consumer: Buffer;
   retentionMs: number;
+  /** False for an inbox that was given no retention and handles no messages, which may be only a cleanup job. */
+  knowsRetention: boolean;
   sql: (name: Statement, table?: string) => string;
   rowId: (name: Uint8Array) => Buffer;
   toKey: (key: unknown) => Buffer;

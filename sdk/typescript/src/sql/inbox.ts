@@ -84,6 +84,7 @@ export class SqlInbox {
   readonly #retentionMs: number;
   readonly #durability = new Durability();
   #checked = false;
+  #knowsRetention: boolean;
 
   /** All processes that handle the same messages must use the same `consumer`. */
   constructor(dialect: "postgres" | "postgresql", consumer: Data, options: SqlInboxOptions = {}) {
@@ -93,6 +94,7 @@ export class SqlInbox {
     this.#prefix = checkPrefix(dialect, tablePrefix);
     this.#schema = checkSchema(fields.schema);
     this.#retentionMs = optional("retentionMs", retentionMs, checkDuration) ?? 14 * DAY_MS;
+    this.#knowsRetention = retentionMs !== undefined;
     if (this.#retentionMs > 36_500 * DAY_MS) throw invalid("retentionMs must be at most 100 years");
   }
 
@@ -106,6 +108,7 @@ export class SqlInbox {
     return {
       consumer: this.#consumer,
       retentionMs: this.#retentionMs,
+      knowsRetention: this.#knowsRetention,
       sql: (name, table) => this.#sql(name, table),
       rowId: (name) => rowId(this.#consumer, Buffer.from(name)),
       toKey: (key) => toName("key", key),
@@ -215,6 +218,7 @@ export class SqlInbox {
     checkFunction("fn", fn);
     const message = toMessage(this.#consumer, key, options);
     const serializer = optional("serializer", options.serializer, checkSerializer);
+    this.#knowsRetention = true;
     const savepoint = "kvonce_" + message.token.toString("hex", 0, 8);
     let forgetChanges: (() => void) | undefined;
     const runHandler = () => {
@@ -302,7 +306,10 @@ export class SqlInbox {
       const text = `the message was rejected permanently: ${result?.toString() ?? ""}`;
       throw errorFor(text, { code: "DEAD", ...rejected });
     }
-    if (state === "discarded") throw errorFor("an operator has discarded the message", { code: "DEAD", ...rejected });
+    if (state === "discarded") {
+      const text = "an operator has discarded the message; retry it, or send one with another fingerprint";
+      throw errorFor(text, { code: "DEAD", ...rejected });
+    }
     const text = "a function committed before it finished, so the message may be partly applied";
     throw errorFor(text, { code: "UNCERTAIN", outcome: "unknown" });
   }

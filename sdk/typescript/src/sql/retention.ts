@@ -23,14 +23,18 @@ export interface ExpiredRows {
   last: number;
 }
 
-/** Stores this consumer's retention, and returns the raises of all consumers. */
-export async function recordRetention(db: SqlClient, tables: InboxTables): Promise<RetentionRaise[]> {
+/** Records this consumer's retention, and returns the raises of all consumers. */
+export async function updateRaises(db: SqlClient, tables: InboxTables): Promise<RetentionRaise[]> {
+  if (tables.knowsRetention) await recordRetention(db, tables);
+  const { rows } = await db.query(tables.sql("find_raises"), []);
+  return rows.map((row) => toRaise(Object.values(row)));
+}
+
+async function recordRetention(db: SqlClient, tables: InboxTables): Promise<void> {
   const id = tables.rowId(Buffer.alloc(0));
   const retention = String(tables.retentionMs);
   await db.query(tables.sql("add_retention").replaceAll("{retention}", retention), [id, tables.consumer]);
   await db.query(tables.sql("set_retention").replaceAll("{retention}", retention), [id]);
-  const { rows } = await db.query(tables.sql("find_raises"), []);
-  return rows.map((row) => toRaise(Object.values(row)));
 }
 
 function toRaise([consumer, retentionMs, raisedAt, extensionMs]: unknown[]): RetentionRaise {

@@ -65,6 +65,7 @@ class SqlConsumer(Consumer):
         super().__init__(inbox._consumer, key, handler, options, is_async)
         if entity is not None:
             check_extractor("entity", entity)
+        inbox._knows_retention = True
         self._inbox = inbox
         self._sql = inbox._sql
         self._entity = entity

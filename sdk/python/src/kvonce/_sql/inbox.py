@@ -40,6 +40,7 @@ C = TypeVar("C", bound=SqlConnection | SqlAlchemyConnection)
 A = TypeVar("A", bound=AsyncSqlConnection)
 
 _TABLES = ("messages", "entities", "failures")
+_DEFAULT_RETENTION = timedelta(days=14)
 _MAX_RESULT_BYTES = 1 << 20
 _WHAT_TO_RETURN = (
     "return JSON data, such as a dict or None, and build any HTTP response from it after the commit; "
@@ -67,6 +68,8 @@ class SqlInbox(SqlTables):
 
     _STATEMENTS = STATEMENTS
     _DEFAULT_PREFIX = "kvonce_inbox"
+    # An inbox that was given no retention and handles no messages may be only a cleanup job.
+    _knows_retention = False
 
     def __init__(
         self,
@@ -75,11 +78,12 @@ class SqlInbox(SqlTables):
         *,
         table_prefix: str = "kvonce_inbox",
         schema: str | None = None,
-        retention: Duration = timedelta(days=14),
+        retention: Duration = _DEFAULT_RETENTION,
     ) -> None:
         super().__init__(dialect, table_prefix, schema)
         self._consumer = _to_name("consumer", consumer, 1024)
         self._retention_ms = to_milliseconds("retention", retention)
+        self._knows_retention = retention is not _DEFAULT_RETENTION
         listen_to_sqlalchemy()
 
     def once(
@@ -184,6 +188,7 @@ class SqlInbox(SqlTables):
         return await run_async(connection, self._dialect, self._cleanup)
 
     async def _once(self, record: "_Record", call: Callable[[], object], codec: Codec, session: Session) -> Any:
+        self._knows_retention = True
         try:
             # Calls can nest, and MySQL would replace a savepoint of the same name.
             async with session.savepoint("kvonce_" + record.token[:8].hex(), self._warn):
@@ -246,24 +251,28 @@ class SqlInbox(SqlTables):
             if not self._checked:
                 await self._check(session)
             citus = await self._ask_citus(session, "is_distributed")
-        raises = await self._record_retention(session)
+        raises = await self._update_raises(session)
         deleted = 0
         for table in _TABLES:
             sql = partial(self._for_table, table=table)
             deleted += await clean_table(session, self._dialect, sql, extensions_for(table, raises), citus=citus)
         return deleted
 
-    async def _record_retention(self, session: Session) -> list[RetentionRaise]:
-        """Store this consumer's retention, and return the raises of all consumers."""
-        row_id = _row_id(self._consumer, b"")
-        retention = str(self._retention_ms)
+    async def _update_raises(self, session: Session) -> list[RetentionRaise]:
+        """Record this consumer's retention, and return the raises of all consumers."""
         if self._dialect == "mysql":  # The default level would lock the gap of a missing row.
             await session.use_read_committed()
         async with session.transaction():
-            await session.execute(self._sql["add_retention"].replace("{retention}", retention), row_id, self._consumer)
-            await session.execute(self._sql["set_retention"].replace("{retention}", retention), row_id)
+            if self._knows_retention:
+                await self._record_retention(session)
             rows = await session.rows(self._sql["find_raises"])
         return [RetentionRaise(bytes(consumer), *times) for consumer, *times in rows]
+
+    async def _record_retention(self, session: Session) -> None:
+        row_id = _row_id(self._consumer, b"")
+        retention = str(self._retention_ms)
+        await session.execute(self._sql["add_retention"].replace("{retention}", retention), row_id, self._consumer)
+        await session.execute(self._sql["set_retention"].replace("{retention}", retention), row_id)
 
     async def _claim(self, session: Session, record: "_Record") -> None:
         """Make the message's row pending with this call's token, after any concurrent copy has ended."""
@@ -276,7 +285,7 @@ class SqlInbox(SqlTables):
             await self._reclaim(session, record, token)
             return
         if state == b"discarded":
-            text = "an operator has discarded the message"
+            text = "an operator has discarded the message; retry it, or send one with another fingerprint"
             raise _RejectedError(KvonceError(text, "DEAD", "not_applied", action="dead_letter"))
         if fingerprint and fingerprint != record.fingerprint:  # An imported key has none.
             text = "a different message has the same key"

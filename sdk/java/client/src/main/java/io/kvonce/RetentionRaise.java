@@ -9,13 +9,19 @@ import java.util.Locale;
 
 /** A consumer whose older rows were written with a shorter retention. See the statement "add_retention". */
 record RetentionRaise(byte[] consumer, long retentionMillis, long raisedAt, long extensionMillis) {
-    /** Stores an inbox's retention, and returns the raises of all consumers. */
-    static List<RetentionRaise> recordRetention(Jdbc jdbc, SqlInbox inbox) throws SQLException {
+    /** Records an inbox's retention, and returns the raises of all consumers. */
+    static List<RetentionRaise> update(Jdbc jdbc, SqlInbox inbox) throws SQLException {
+        if (inbox.knowsRetention) {
+            recordRetention(jdbc, inbox);
+        }
+        return jdbc.rows(inbox.sql.get("find_raises"), RetentionRaise::read);
+    }
+
+    private static void recordRetention(Jdbc jdbc, SqlInbox inbox) throws SQLException {
         byte[] id = inbox.rowId(Bytes.EMPTY);
         String retention = Long.toString(inbox.retentionMillis);
         jdbc.update(inbox.sql.get("add_retention").replace("{retention}", retention), id, inbox.consumer);
         jdbc.update(inbox.sql.get("set_retention").replace("{retention}", retention), id);
-        return jdbc.rows(inbox.sql.get("find_raises"), RetentionRaise::read);
     }
 
     private static RetentionRaise read(ResultSet row) throws SQLException {

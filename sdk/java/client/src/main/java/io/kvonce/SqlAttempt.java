@@ -48,6 +48,7 @@ final class SqlAttempt {
         this.jdbc = new Jdbc(connection, 0);
         this.message = message;
         this.id = inbox.rowId(message.key);
+        inbox.knowsRetention = true;
         try {
             jdbc.requireTransaction();
         } catch (SQLException e) {
@@ -185,7 +186,8 @@ final class SqlAttempt {
             case "stale" -> new Receipt<>(Receipt.Status.STALE, null);
             case "dead" ->
                 throw rejected("DEAD", "the message was rejected permanently: " + new String(row.result, UTF_8));
-            case "discarded" -> throw rejected("DEAD", "an operator has discarded the message");
+            case "discarded" -> throw rejected("DEAD",
+                    "an operator has discarded the message; retry it, or send one with another fingerprint");
             default -> throw KvonceException.unknown(
                     "UNCERTAIN", "a handler committed before it finished, so the message may be partly applied", null);
         };

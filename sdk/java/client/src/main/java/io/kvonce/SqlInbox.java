@@ -23,6 +23,8 @@ public final class SqlInbox {
     final Schema tables;
     final byte[] consumer;
     final long retentionMillis;
+    /** False for an inbox that was given no retention and handles no messages, which may be only a cleanup job. */
+    volatile boolean knowsRetention;
     final int claimSeconds;
 
     /** Applies a message. It must not commit, roll back or ignore an error of the database. */
@@ -39,18 +41,19 @@ public final class SqlInbox {
         @Nullable T handle(Connection connection) throws E;
     }
 
-    private SqlInbox(Statements sql, byte[] consumer, long retentionMillis, int claimSeconds) {
+    private SqlInbox(Statements sql, byte[] consumer, long retentionMillis, boolean knowsRetention, int claimSeconds) {
         this.sql = sql;
         this.tables = new Schema(sql, TABLES, consumer);
         this.consumer = consumer;
         this.retentionMillis = retentionMillis;
+        this.knowsRetention = knowsRetention;
         this.claimSeconds = claimSeconds;
     }
 
     /** Returns the inbox of a consumer: the name that all processes which handle the same messages share. */
     public static SqlInbox of(Dialect dialect, String consumer) {
         byte[] name = Bytes.sized("consumer", Bytes.utf8("consumer", consumer), 1024);
-        return new SqlInbox(load(dialect, "kvonce_inbox", null), name, Duration.ofDays(14).toMillis(), 0);
+        return new SqlInbox(load(dialect, "kvonce_inbox", null), name, Duration.ofDays(14).toMillis(), false, 0);
     }
 
     private static Statements load(Dialect dialect, String prefix, @Nullable String schema) {
@@ -59,7 +62,8 @@ public final class SqlInbox {
 
     /** Returns a copy whose table names start with a prefix other than {@code kvonce_inbox}. */
     public SqlInbox withTablePrefix(String prefix) {
-        return new SqlInbox(load(sql.dialect, prefix, sql.schemaName), consumer, retentionMillis, claimSeconds);
+        Statements renamed = load(sql.dialect, prefix, sql.schemaName);
+        return new SqlInbox(renamed, consumer, retentionMillis, knowsRetention, claimSeconds);
     }
 
     /**
@@ -68,12 +72,13 @@ public final class SqlInbox {
      * {@code INVALID_OPTION} while the consumer's keys exist only in another schema.
      */
     public SqlInbox withSchema(@Nullable String schema) {
-        return new SqlInbox(load(sql.dialect, sql.prefix, schema), consumer, retentionMillis, claimSeconds);
+        Statements renamed = load(sql.dialect, sql.prefix, schema);
+        return new SqlInbox(renamed, consumer, retentionMillis, knowsRetention, claimSeconds);
     }
 
     /** Returns a copy that retains keys this long instead of 14 days, and sequences twice as long. */
     public SqlInbox withRetention(Duration retention) {
-        return new SqlInbox(sql, consumer, Durations.millis("retention", retention), claimSeconds);
+        return new SqlInbox(sql, consumer, Durations.millis("retention", retention), true, claimSeconds);
     }
 
     /**
@@ -82,7 +87,8 @@ public final class SqlInbox {
      */
     public SqlInbox withClaimTimeout(Duration timeout) {
         long seconds = (Durations.millis("claim timeout", timeout) + 999) / 1000;
-        return new SqlInbox(sql, consumer, retentionMillis, (int) Math.min(seconds, Integer.MAX_VALUE / 1000));
+        int limited = (int) Math.min(seconds, Integer.MAX_VALUE / 1000);
+        return new SqlInbox(sql, consumer, retentionMillis, knowsRetention, limited);
     }
 
     /** Returns the statements that create the tables, for a migration tool. They can be repeated. */
@@ -221,8 +227,7 @@ public final class SqlInbox {
             tables.checkOnce(jdbc);
             return tables.askCitus(jdbc, "is_distributed");
         });
-        List<RetentionRaise> raises =
-                Jdbc.transact(source, sql.dialect, jdbc -> RetentionRaise.recordRetention(jdbc, this));
+        List<RetentionRaise> raises = Jdbc.transact(source, sql.dialect, jdbc -> RetentionRaise.update(jdbc, this));
         return TABLES.stream().mapToLong(table -> new SqlCleanup(source, sql, table, citus, raises).run()).sum();
     }
 }

@@ -260,13 +260,13 @@ class SqlInboxTest extends Database {
     void storedKeysAndEntitiesFollowARaisedRetention() throws Exception {
         deliver(MESSAGE.withEntity("account", 1));
         inbox.withRetention(Duration.ofDays(35)).cleanup(source);
-        SqlInbox other = SqlInbox.of(dialect, "other").withTablePrefix(prefix);
+        SqlInbox job = SqlInbox.of(dialect, "debits").withTablePrefix(prefix); // It knows no retention.
         List<Long> deleted = new ArrayList<>();
         for (int days : List.of(34, 2, 33, 2)) {
             long millis = Duration.ofDays(days).toMillis();
             commit("UPDATE $_messages SET expires_at = expires_at - " + millis);
             commit("UPDATE $_entities SET expires_at = expires_at - " + millis);
-            deleted.add(other.cleanup(source));
+            deleted.add(job.cleanup(source));
         }
         assertEquals(List.of(0L, 1L, 0L, 1L), deleted);
     }
@@ -285,7 +285,7 @@ class SqlInboxTest extends Database {
 
     @Test
     void keysThatOtherMessagesWouldShareAreInvalidButCanBeImported() {
-        for (String key : List.of("null", "order/" + (double) 1234567890123456789L)) {
+        for (String key : List.of("null", "null/null", "order/" + (double) 1234567890123456789L)) {
             Checks.failsWith("INVALID_ARGUMENT", () -> Message.of(key));
             Checks.failsWith("INVALID_ARGUMENT", () -> MESSAGE.withEntity(key, 1));
             assertEquals(1, inbox.importKeys(source, List.of(key)).imported());

@@ -15,6 +15,7 @@ func TestKeysThatUnrelatedMessagesWouldShareAreRejected(t *testing.T) {
 		for _, m := range []Message{
 			{Key: fmt.Sprint(missing)},
 			{Key: "null"},
+			{Key: fmt.Sprintf("order/%s", missing)},
 			{Key: fmt.Sprint(missing, ":", missing)},
 			{Key: fmt.Sprint("order/", float64(1234567890123456789))},
 			{Key: "a", Entity: "undefined", Sequence: 1},

@@ -117,7 +117,7 @@ func (x *replay) screen(p *pendingMessage) (SkipReason, error) {
 		r.fail(err)
 		return SkipInterrupted, err
 	case !ok:
-		return SkipTooOld, errors.New("its record may have expired, so it could be applied twice")
+		return SkipTooOld, errors.New("its record was discarded, or may have expired so that it could be applied twice")
 	}
 	return "", nil
 }

@@ -70,7 +70,7 @@ func (u unjoined) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults 
 	return u.real.SendBatch(ctx, b)
 }
 
-// unjoinedTx is a transaction of the pool itself that a handler has begun through the joined pool.
+// unjoinedTx is a transaction of the pool itself that began through the joined pool.
 type unjoinedTx struct {
 	unjoined
 	realTx
@@ -91,12 +91,12 @@ func (tx *unjoinedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 	return newUnjoinedTx(tx.session, nested), nil
 }
 
-// beginUnjoined returns pgx's own transaction outside a handler, where it may become that of Once.
+// beginUnjoined guards the transaction even outside a handler, because its statements can still have a
+// handler's context.
 func (p *Pool) beginUnjoined(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
-	session := sqljoin.NewSession(ctx, p.db)
 	tx, err := p.pool.BeginTx(ctx, options)
-	if err != nil || !session.BeganInHandler() {
-		return tx, err
+	if err != nil {
+		return nil, err
 	}
-	return newUnjoinedTx(session, tx), nil
+	return newUnjoinedTx(sqljoin.NewSession(ctx, p.db), tx), nil
 }

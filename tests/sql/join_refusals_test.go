@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -60,6 +62,22 @@ func TestIgnoredWriteInATransactionOfThePoolFails(t *testing.T) {
 			defer tx.rollback()
 			return tx.credit(ctx, 0)
 		})
+	})
+}
+
+func TestIgnoredWriteInATransactionOfThePgxPoolFails(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		pool, err := pgxpool.NewWithConfig(t.Context(), b.poolConfig("pool_max_conns=4"))
+		require.NoError(t, err)
+		t.Cleanup(pool.Close)
+		db := b.closing(stdlib.OpenDBFromPool(pool))
+		joined := kvpgx.Join(pool, db)
+		_, err = b.openOn(db).Process(t.Context(), payment(0), withRepositories(func(ctx context.Context) error {
+			_ = pgx.BeginFunc(t.Context(), joined, func(tx pgx.Tx) error { return repositoryOfPgx(tx).credit(ctx, 0) })
+			return nil
+		}))
+		require.ErrorContains(t, err, "pass that context to BeginTx")
+		b.requireBalances()
 	})
 }
 

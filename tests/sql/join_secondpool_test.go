@@ -126,16 +126,32 @@ func TestJoinedPoolOfAnotherDatabaseAcceptsWrites(t *testing.T) {
 func TestSecondJoinedPoolIsComparedWithTheInboxsCurrentSession(t *testing.T) {
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
 		settings := b.poolConfig("pool_max_conns=4")
-		settings.ConnConfig.RuntimeParams["search_path"] = b.Name + "," + b.Name + "_later"
+		settings.ConnConfig.RuntimeParams["search_path"] = b.Name + "_later," + b.Name
 		pool := b.closing(stdlib.OpenDB(*settings.ConnConfig))
 		second := repositoryOfSQL(b.closing(sqlidempotent.Join(b.closing(stdlib.OpenDB(*settings.ConnConfig)))))
 		inbox := b.openOn(pool)
-		b.exec("CREATE SCHEMA " + b.Name + "_later")
+		b.exec("CREATE SCHEMA " + b.Name + "_later") // It becomes the current schema, and has no tables.
 		b.await("the refusal", func() bool { // On a slow machine, the first write may not wait for the verdict.
 			m := consume.Message{Key: rand.Text()}
 			_, err := inbox.Process(t.Context(), m, withRepositories(func(ctx context.Context) error { return second.credit(ctx, 0) }))
 			return err != nil && strings.Contains(err.Error(), remedyForSecondPool)
 		})
+	})
+}
+
+func TestSecondJoinedPoolIsRecognizedUnderATenantsRole(t *testing.T) {
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		role := b.Name + "_tenant"
+		b.exec("CREATE ROLE "+role, "GRANT USAGE ON SCHEMA "+b.Name+" TO "+role, "GRANT ALL ON accounts TO "+role)
+		second := b.closing(sqlidempotent.Join(b.poolOf(2)))
+		_, err := b.open().Process(t.Context(), payment(0), withRepositories(func(ctx context.Context) error {
+			tx, err := second.BeginTx(ctx, nil)
+			require.NoError(t, err)
+			defer tx.Rollback()
+			require.NoError(t, execute(tx, "SET LOCAL ROLE "+role))
+			return repositoryOfSQL(tx).credit(ctx, 0)
+		}))
+		require.ErrorContains(t, err, remedyForSecondPool)
 	})
 }
 

@@ -20,11 +20,12 @@ const (
 	identityTimeout  = time.Minute
 )
 
-// identityQueries return a session's server, database, user and schemas. Connection strings and
+// identityQueries return a session's server, database, user and schema. Connection strings and
 // PostgreSQL's system_identifier would confuse different databases, such as two copies of one image.
+// The user is the one that logged in, because a transaction may have set a tenant's role.
 var identityQueries = map[string]string{
 	Postgres: "SELECT extract(epoch FROM pg_postmaster_start_time())::text, current_database()::text, " +
-		"current_user::text, current_schemas(false)::text",
+		"session_user::text, COALESCE(current_schema()::text, '')",
 	// The upper bits of UUID_SHORT are the server's ID and start time, in both MySQL and MariaDB.
 	MySQL: "SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir, UUID_SHORT() >> 24), COALESCE(DATABASE(), ''), " +
 		"CURRENT_USER(), ''",
@@ -32,7 +33,7 @@ var identityQueries = map[string]string{
 }
 
 // identity tells where a session's statements take effect.
-type identity struct{ dialect, server, database, user, schemas string }
+type identity struct{ dialect, server, database, user, schema string }
 
 // matches is false for a database without a name, such as one that SQLite keeps in memory.
 func (i identity) matches(other identity) bool { return i == other && i.database != "" }
@@ -42,7 +43,7 @@ type RowQuery func(ctx context.Context, query string, columns ...any) error
 
 func (query RowQuery) identity(ctx context.Context, dialect string) (identity, error) {
 	i := identity{dialect: dialect}
-	err := query(ctx, identityQueries[dialect], &i.server, &i.database, &i.user, &i.schemas)
+	err := query(ctx, identityQueries[dialect], &i.server, &i.database, &i.user, &i.schema)
 	return i, err
 }
 
@@ -79,7 +80,7 @@ func (d DB) ownIdentity(ctx context.Context) (identity, error) {
 }
 
 // SharesDatabase reports whether pool, of which session is a part, has the server, database, user and
-// schemas of d. It keeps the verdict, but never an error.
+// schema of d. It keeps the verdict, but never an error.
 //
 // It does not ask a handler's session, where a query could disturb open rows or abort the transaction.
 func (d DB) SharesDatabase(ctx context.Context, pool *sql.DB, session RowQuery) (bool, error) {

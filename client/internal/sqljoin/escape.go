@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"slices"
 
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
@@ -39,9 +38,6 @@ func NewSession(ctx context.Context, pool *sql.DB) *Session {
 	return &Session{pool: pool, begunIn: callOf(ctx)}
 }
 
-// BeganInHandler reports whether the context of [NewSession] belonged to a handler.
-func (s *Session) BeganInHandler() bool { return s.begunIn != nil }
-
 // CheckEscape precedes statements in the session, and refuses a running handler's write to its inbox's
 // database. It calls query only if it must find out which database the session has.
 func (s *Session) CheckEscape(ctx context.Context, query sqldb.RowQuery, text ...string) error {
@@ -51,7 +47,7 @@ func (s *Session) CheckEscape(ctx context.Context, query sqldb.RowQuery, text ..
 	}
 	var refusal error
 	for c := innermost; c != nil; c = c.enclosing {
-		if c.admit(s) || !slices.ContainsFunc(text, evidentlyWrites) {
+		if c.admit(s) || !isRefusable(c.db.Dialect, text) {
 			continue
 		}
 		reason, err := s.reasonToRefuse(ctx, c.db, query, text)
@@ -65,9 +61,17 @@ func (s *Session) CheckEscape(ctx context.Context, query sqldb.RowQuery, text ..
 	return refusal
 }
 
+// isRefusable reports whether a handler's statements write, or take a session lock.
+func isRefusable(dialect string, text []string) bool {
+	return evidentlyWrites(dialect, text) || takesSessionLock(dialect, text)
+}
+
 // reasonToRefuse returns "" for a write to another database than db.
 func (s *Session) reasonToRefuse(ctx context.Context, db sqldb.DB, query sqldb.RowQuery, text []string) (string, error) {
-	reason := writeInOnce // In any other handler, the statement would have joined.
+	reason := writeInOnce
+	if find(ctx, s.pool) != nil { // The statement would have joined, but its transaction had not.
+		reason = writeInForeignSession
+	}
 	if s.pool != db.Pool {
 		shared, err := db.SharesDatabase(ctx, s.pool, query)
 		if err != nil {
@@ -86,7 +90,7 @@ func (s *Session) reasonToRefuse(ctx context.Context, db sqldb.DB, query sqldb.R
 
 // reject returns the error for statements that cannot run in s. A write also fails the attempt.
 func (s *Scope) reject(reason string, text []string) error {
-	if slices.ContainsFunc(text, evidentlyWrites) {
+	if isRefusable(s.db.Dialect, text) {
 		return s.call.refuse(reason)
 	}
 	return Failure(nil, "%s", reason)

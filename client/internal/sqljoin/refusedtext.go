@@ -12,50 +12,69 @@ import (
 // statement runs or what a rollback undoes.
 
 var (
-	controlsSession = startsWith(`(?:SET|SHOW|BEGIN|START|COMMIT|ROLLBACK|SAVEPOINT|RELEASE)\b`)
-	inspects        = startsWith(`(?:VALUES|TABLE|EXPLAIN|DESCRIBE|PRAGMA)\b`)
-	jsonFunction    = regexp.MustCompile(`(?i)\bjsonb?_\w+\s*\(`)
-	laterWrite      = regexp.MustCompile(`(?i);\s*(?:INSERT|UPDATE|DELETE|MERGE|REPLACE|CALL)\s`)
-	runsBlock       = startsWith(`DO\b`)
-	dollarQuoted    = regexp.MustCompile(`(?s)\$(?:[A-Za-z_]\w*)?\$.*?\$(?:[A-Za-z_]\w*)?\$`)
+	writesNothing = startsWith(`(?:SET|SHOW|BEGIN|START|COMMIT|ROLLBACK|SAVEPOINT|RELEASE|` +
+		`VALUES|TABLE|EXPLAIN|DESCRIBE|PRAGMA)\b`)
+	readsTable = regexp.MustCompile(`(?i)\b(?:FROM|JOIN)\s+[\w.]+(?:\s*(?:$|[,)])|\s+\w)`)
+	// builtinCall adds to the list in text.go, which is frozen with the rules that use it.
+	builtinCall  = regexp.MustCompile(`(?i)\b(?:jsonb?_\w+|\w+_timestamp|uuid|set_config|decimal|numeric|varchar)\s*\(`)
+	runsBlock    = startsWith(`DO\b`)
+	dollarQuoted = regexp.MustCompile(`(?s)\$(?:[A-Za-z_]\w*)?\$.*?\$(?:[A-Za-z_]\w*)?\$`)
+
+	standardQuotes = regexp.MustCompile(`(?is)\bE'(?:[^'\\]|\\.|'')*'|'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/`)
+	mysqlQuotes    = regexp.MustCompile(`(?s)'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|` + "`[^`]*`" +
+		`|(?:--\s|#)[^\n]*|/\*.*?\*/`)
+	isComment = regexp.MustCompile(`^[-#/]`)
 )
 
-// sessionLocks has each dialect's functions, and the quotes and comments in which they are only text.
-var sessionLocks = map[string]struct{ call, inert *regexp.Regexp }{
-	sqldb.Postgres: {
-		call:  regexp.MustCompile(`(?i)\bpg_(?:try_)?advisory_lock(?:_shared)?\s*\(`),
-		inert: regexp.MustCompile(`(?is)\bE'(?:[^'\\]|\\.|'')*'|'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/`),
-	},
-	sqldb.MySQL: {
-		call: regexp.MustCompile(`(?i)\bGET_LOCK\s*\(`),
-		inert: regexp.MustCompile(`(?s)'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|` + "`[^`]*`" +
-			`|(?:--\s|#)[^\n]*|/\*.*?\*/`),
-	},
+// sessionLocks matches the calls that take one, in each dialect that has them.
+var sessionLocks = map[string]*regexp.Regexp{
+	sqldb.Postgres: regexp.MustCompile(`(?i)\bpg_(?:try_)?advisory_lock(?:_shared)?\s*\(`),
+	sqldb.MySQL:    regexp.MustCompile(`(?i)\bGET_LOCK\s*\(`),
+}
+
+// codeOf removes the comments of a text, and replaces each quoted value or name with a plain word.
+func codeOf(dialect, text string) string {
+	quotes := standardQuotes
+	if dialect == sqldb.MySQL {
+		quotes = mysqlQuotes
+	}
+	text = quotes.ReplaceAllStringFunc(text, func(part string) string {
+		if isComment.MatchString(part) {
+			return " "
+		}
+		return " quoted"
+	})
+	if dialect != sqldb.Postgres || runsBlock.MatchString(text) {
+		return text
+	}
+	return dollarQuoted.ReplaceAllString(text, " quoted")
 }
 
 // evidentlyWrites errs on the side of a read, because a wrong guess fails a correct program.
-func evidentlyWrites(statement string) bool {
-	statement = textOrComment.ReplaceAllString(withoutValues(statement), " ")
-	if laterWrite.MatchString(statement) {
+func evidentlyWrites(dialect string, text []string) bool {
+	return slices.ContainsFunc(text, func(statements string) bool {
+		return slices.ContainsFunc(strings.Split(codeOf(dialect, statements), ";"), codeWrites)
+	})
+}
+
+func codeWrites(code string) bool {
+	switch {
+	case strings.TrimSpace(code) == "" || writesNothing.MatchString(code):
+		return false
+	case !selects.MatchString(code) || modifies.MatchString(code):
 		return true
-	}
-	if controlsSession.MatchString(statement) || inspects.MatchString(statement) {
+	case readsTable.MatchString(code):
 		return false
 	}
-	// isWrite knows only some of the built-in JSON functions, and its rules are frozen.
-	return isWrite(jsonFunction.ReplaceAllString(statement, "unnest("))
+	return isWrite(builtinCall.ReplaceAllString(code, "unnest(")) // It may call a stored function.
 }
 
 func takesSessionLock(dialect string, text []string) bool {
-	patterns, hasLocks := sessionLocks[dialect]
+	call, hasLocks := sessionLocks[dialect]
 	return hasLocks && slices.ContainsFunc(text, func(statement string) bool {
 		if !strings.Contains(strings.ToLower(statement), "_lock") { // This is much faster than the patterns.
 			return false
 		}
-		statement = patterns.inert.ReplaceAllString(statement, " ")
-		if !runsBlock.MatchString(statement) {
-			statement = dollarQuoted.ReplaceAllString(statement, " ")
-		}
-		return patterns.call.MatchString(statement)
+		return call.MatchString(codeOf(dialect, statement))
 	})
 }

@@ -25,7 +25,29 @@ func TestOnlyEvidentWritesAreRefused(t *testing.T) {
 		"SELECT key FROM jsonb_each($1)":                                  false,
 		"SHOW search_path":                                                false,
 	} {
-		assert.Equal(t, writes, evidentlyWrites(statement), statement)
+		assert.Equal(t, writes, evidentlyWrites(sqldb.Postgres, []string{statement}), statement)
+	}
+}
+
+func TestOrdinaryReadsAreNotRefused(t *testing.T) {
+	for dialect, statements := range map[string][]string{
+		sqldb.Postgres: {
+			"SELECT k FROM pg_catalog.unnest($1) e JOIN rates ON k = e",
+			`SELECT to_char((SELECT max(k) FROM "rates"), '9')`,
+			"SELECT k IS DISTINCT FROM trim('a') FROM rates",
+			"SELECT set_config('app.tenant', $1, true)",
+			"SELECT clock_timestamp(), CAST(1.5 AS decimal(10, 2))",
+		},
+		sqldb.MySQL: {
+			"SELECT IF(EXISTS(SELECT 1 FROM rates), 1, 0)",
+			"# a comment\nSELECT k FROM rates",
+			`SELECT k FROM rates WHERE k = 'it\'s; update later' OR k = "a; delete it"`,
+			"SELECT UUID(), UTC_TIMESTAMP()",
+		},
+	} {
+		for _, statement := range statements {
+			assert.False(t, evidentlyWrites(dialect, []string{statement}), statement)
+		}
 	}
 }
 

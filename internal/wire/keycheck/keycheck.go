@@ -19,6 +19,9 @@ func Unset(key string) bool { return slices.Contains(unset, key) }
 var onlyPlaceholders = regexp.MustCompile(
 	`^[[:punct:] ]*(?:(?:` + strings.Join(unset, "|") + `|object Object)[[:punct:] ]*)+$`)
 
+// formattedNil ends what fmt prints for a nil argument of %s or %d, which is never part of a real key.
+const formattedNil = "(<nil>)"
+
 // roundedNumber matches a floating-point number of 10^16 or more, as the supported languages print it.
 // It is too large to hold every integer.
 var roundedNumber = regexp.MustCompile(`\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b`)
@@ -34,7 +37,7 @@ func Problem(key, entity string) string {
 
 func problemOf(field, value string) string {
 	switch {
-	case onlyPlaceholders.MatchString(value):
+	case onlyPlaceholders.MatchString(value) || strings.Contains(value, formattedNil):
 		return fmt.Sprintf("the %s %q looks like a missing field, which other messages would share; "+
 			"reject a message without that field, or escape the value if it is real", field, value)
 	case strings.Contains(value, ".") && roundedNumber.MatchString(value):

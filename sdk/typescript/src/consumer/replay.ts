@@ -113,7 +113,8 @@ export class Replay {
       throw error;
     }
     if (await this.consumer.canReplay(job, keyAge(letter))) return job;
-    return ["too_old", `the key ${JSON.stringify(job.label)} may have expired, so the message could be applied twice`];
+    const risk = "may have expired so that the message could be applied twice";
+    return ["too_old", `the key ${JSON.stringify(job.label)} was discarded, or ${risk}`];
   }
 
   async #identify({ message, variant }: Letter): Promise<Job> {

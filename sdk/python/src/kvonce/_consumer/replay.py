@@ -137,7 +137,8 @@ class Replay:
         except RetryLater as error:
             return "invalid", f"cannot identify the message yet: {describe_error(error)}"
         if not await self._consumer._can_replay(job, letter.key_age()):
-            return "too_old", f"the key {job.label!r} may have expired, so the message could be applied twice"
+            risk = "may have expired so that the message could be applied twice"
+            return "too_old", f"the key {job.label!r} was discarded, or {risk}"
         return job
 
     def _identify(self, letter: Letter) -> Job:

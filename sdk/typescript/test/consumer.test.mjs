@@ -88,6 +88,7 @@ test("only a key that comes from a large number is rejected", async () => {
     [true, "{}", { id: -(2 ** 60) }],
     [false, '{"id": "1152921504606847000", "next": "1152921504606847001"}', {}],
     [false, "{}", { id: "1152921504606847000", nanoseconds: 2 ** 61 }],
+    [false, '{"next": "1152921504606846977"}', { id: "1152921504606846976" }],
     [false, "{}", { id: Number.MAX_SAFE_INTEGER }],
   ]) {
     const consumer = withKey((m) => `order/${m.json().id ?? headers.id}`);

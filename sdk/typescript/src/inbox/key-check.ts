@@ -13,6 +13,9 @@ const ONLY_PLACEHOLDERS = /^[ -/:-@[-`{-~]*(?:(?:undefined|null|NaN|None|nil|obj
 /** A floating-point number of 10^16 or more is too large to hold every integer. */
 const ROUNDED_NUMBER = /\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b/;
 
+/** An ID in quotes is never rounded. */
+const LONG_JSON_NUMBER = /(?:^|[:,[])\s*-?(\d{16,})\s*(?=$|[,\]}])/g;
+
 /** The parts of a message from which a key can be derived. */
 export interface KeySource {
   body?: Uint8Array | undefined;
@@ -43,8 +46,9 @@ function isRounded(digits: string, { body, headers }: KeySource): boolean {
   if (Number.isSafeInteger(value) || !Number.isFinite(value)) return false;
   if (digits !== `${value}` && digits !== `${BigInt(value)}`) return false;
   if (Object.values(headers ?? {}).some((each) => each === value || each === -value)) return true;
-  const inBody = body ? longIntegers(toLatin1(body)) : [];
-  return !inBody.includes(digits) && inBody.map(Number).includes(value);
+  const text = body ? toLatin1(body) : "";
+  if (longIntegers(text).includes(digits)) return false;
+  return [...text.matchAll(LONG_JSON_NUMBER)].some(([, number]) => Number(number) === value);
 }
 
 function longIntegers(text: string): string[] {

@@ -2,6 +2,7 @@
 // sdk/conformance starts PostgreSQL, and runs this file next to the examples.
 
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { mkdtempSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -91,6 +92,79 @@ for (const [name, { db, run }] of Object.entries(libraries)) {
     await inTransaction(db, (tx) => assert.rejects(inTransaction(tx, assert.fail), /a transaction of its own/));
   });
 }
+
+const inbox = new SqlInbox("postgres", "nested", { tablePrefix: "nested" });
+await inbox.createSchema(pool);
+const deliver = (db, fn) => inTransaction(db, (tx) => inbox.once(tx, randomUUID(), () => fn(tx).then(() => null)));
+
+for (const name of ["knex", "drizzle", "kysely", "prisma"]) {
+  const { db, run } = libraries[name];
+
+  test(`${name}: a write in another inTransaction fails the attempt, even if it is caught`, async () => {
+    const handler = async (tx) => {
+      await run(tx, INSERT);
+      await inTransaction(db, (nested) => run(nested, INSERT)).catch(String);
+    };
+    await assert.rejects(deliver(db, handler), { outcome: "not_applied", message: /writes outside.*second/ });
+    assert.equal(await countDebits(), 0);
+  });
+
+  test(`${name}: another inTransaction can read, apply a message, or belong to another root or request`, async () => {
+    const write = (root) => inTransaction(root.db, (tx) => root.run(tx, INSERT));
+    let onStart;
+    const request = new Promise((resolve) => (onStart = resolve)).then(() => write({ db, run }));
+    await deliver(db, async () => {
+      await write(name === "knex" ? libraries.kysely : libraries.knex);
+      await inTransaction(db, (tx) => run(tx, "SELECT nextval('debits_id_seq') FROM debits FOR UPDATE"));
+      await deliver(db, (tx) => run(tx, INSERT));
+      onStart();
+      await request;
+    });
+    assert.equal(await countDebits(), 3);
+  });
+}
+
+test("pg: an ordinary error keeps the connection", async (t) => {
+  const db = new pg.Pool();
+  t.after(() => db.end());
+  for (const fail of [() => assert.fail("undone"), (client) => client.query(FAILING)]) {
+    await assert.rejects(inTransaction(db, (client) => client.query(INSERT).then(() => fail(client))));
+    assert.equal(db.idleCount, 1);
+  }
+  await inTransaction(db, (client) => client.query(INSERT));
+  assert.equal(await countDebits(), 1);
+});
+
+test("pg: an error closes a connection that is busy, lost or read-only", async (t) => {
+  const primary = new pg.Pool();
+  const standby = new pg.Pool({ options: "-c default_transaction_read_only=on" });
+  const blocker = await pool.connect();
+  t.after(() => Promise.all([blocker.release(true), primary.end(), standby.end()]));
+  await blocker.query("SELECT pg_advisory_lock(1)");
+  const failWhileBusy = (client) => {
+    client.query("SELECT pg_advisory_xact_lock(1)").catch(String);
+    throw new Error("undone");
+  };
+  for (const [db, fail] of [
+    [primary, failWhileBusy],
+    [primary, (client) => client.query("SELECT pg_terminate_backend(pg_backend_pid())")],
+    [standby, (client) => client.query(INSERT)],
+  ]) {
+    await assert.rejects(inTransaction(db, fail));
+    assert.equal(db.totalCount, 0, String(fail));
+  }
+});
+
+test("the isolation level is set as the manual says", async () => {
+  const show = "SHOW transaction_isolation";
+  const ofPool = await inTransaction(pool, async (client) => {
+    await client.query("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE");
+    return client.query(show);
+  });
+  const transact = (work) => knex.db.transaction(work, { isolationLevel: "serializable" });
+  const ofKnex = await inTransaction(transact, (tx) => tx.raw(show));
+  for (const { rows } of [ofPool, ofKnex]) assert.deepEqual(rows, [{ transaction_isolation: "serializable" }]);
+});
 
 test("a query that fails just before the library's COMMIT is noticed", async (t) => {
   const subscriber = { beforeTransactionCommit: ({ queryRunner }) => queryRunner.query(FAILING).catch(String) };

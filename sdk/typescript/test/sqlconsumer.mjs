@@ -203,6 +203,18 @@ test("a commit that PostgreSQL turns into a rollback is a failure", async () => 
   assert.deepEqual([status, await count()], ["failed", 0]);
 });
 
+test("a function's own retry can find a duplicate", async () => {
+  const { consumer, count } = await setUp("knex");
+  const failCommit = (work) => builder.transaction((tx) => work(tx).then(() => assert.fail("serialization failure")));
+  const retrying = async (work) => {
+    await failCommit(work).catch(String);
+    await consumer().attempt(message());
+    return builder.transaction(work);
+  };
+  const { retry, error } = await consumer(undefined, {}, retrying).attempt(message());
+  assert.deepEqual([retry, error, await count()], [false, undefined, 1]);
+});
+
 test("a late query of a failed handler is not committed", async () => {
   const { consumer, count, insert } = await setUp();
   let late;

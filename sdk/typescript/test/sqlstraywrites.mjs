@@ -149,6 +149,71 @@ test("pg: another request's callback can write on a connection that a handler ha
   assert.deepEqual(await counts(), { debits: 1, keys: 1 });
 });
 
+const callbackWaits = {
+  "a query on a connection that a handler has opened": (db, then) =>
+    db.connect((_, client, release) => client.query("SELECT 1", () => then(release()))),
+  "a connection that a handler releases": (db, then) => db.connect((_, __, release) => then(release())),
+};
+
+for (const [name, wait] of Object.entries(callbackWaits)) {
+  test(`pg: another request's callback can write after it has waited for ${name}`, async (t) => {
+    const fresh = new pg.Pool({ max: 2 });
+    t.after(() => fresh.end());
+    let onConnect;
+    const waitAndWrite = (resolve) => wait(fresh, () => resolve(fresh.query(INSERT)));
+    const request = new Promise((resolve) => (onConnect = resolve)).then(() => new Promise(waitAndWrite));
+    await deliver(fresh, async () => {
+      const client = await fresh.connect();
+      onConnect();
+      await client.query("SELECT 1");
+      client.release();
+      await request;
+    });
+    assert.deepEqual(await counts(), { debits: 1, keys: 1 });
+  });
+}
+
+test("pg: a handler's callback cannot write through the pool, and receives that error", async () => {
+  let received;
+  const connectAndWrite = (resolve) =>
+    pool.connect((_, __, release) => {
+      release();
+      pool.query(INSERT, resolve);
+    });
+  await assert.rejects(deliver(pool, async () => (received = await new Promise(connectAndWrite))), stray());
+  assert.match(received.message, /writes outside/);
+  assert.deepEqual(await counts(), { debits: 0, keys: 0 });
+});
+
+test("typeorm: a write outside the transaction fails without waiting for a connection", async (t) => {
+  const options = { type: "postgres", entities: [typeorm.Debit], poolSize: 1, connectTimeoutMS: 10_000 };
+  const db = await new DataSource(options).initialize();
+  t.after(() => db.destroy());
+  const debits = db.getRepository(typeorm.Debit);
+  for (const write of [
+    () => debits.save({ cents: 1 }),
+    () => debits.remove({ id: 1 }),
+    () => debits.insert({ cents: 1 }),
+    () => debits.createQueryBuilder().delete().execute(),
+    () => db.query(INSERT),
+  ]) {
+    await assert.rejects(deliver(db, write), stray(), String(write));
+  }
+});
+
+test("typeorm: an unawaited save fails the attempt", async () => {
+  const save = async () => void typeorm.db.manager.save(typeorm.Debit, { cents: 1 }).catch(String);
+  await assert.rejects(deliver(typeorm.db, save), stray());
+  assert.deepEqual(await counts(), { debits: 0, keys: 0 });
+});
+
+test("typeorm: a handler can save through a second data source", async (t) => {
+  const second = await new DataSource({ type: "postgres", entities: [typeorm.Debit] }).initialize();
+  t.after(() => second.destroy());
+  await deliver(typeorm.db, () => second.manager.save(typeorm.Debit, { cents: 1 }));
+  assert.deepEqual(await counts(), { debits: 1, keys: 1 });
+});
+
 test("typeorm: a global repository can write only through the function's manager", async () => {
   const debits = typeorm.db.getRepository(typeorm.Debit);
   await assert.rejects(deliver(typeorm.db, () => debits.save({ cents: 1 })), stray());
@@ -169,4 +234,18 @@ test("sequelize: findOrCreate needs the function's transaction to create a row",
   await assert.rejects(deliver(sequelize.db, () => findOrCreate()), stray());
   await deliver(sequelize.db, findOrCreate);
   assert.deepEqual(await counts(), { debits: 1, keys: 1 });
+});
+
+test("sequelize: transaction: null makes findOrCreate and a transaction separate", async () => {
+  const { db, Debit } = sequelize;
+  const handler = async () => {
+    await Debit.findOrCreate({ where: { cents: 1 }, transaction: null });
+    await db.transaction({ transaction: null }, async (transaction) => {
+      await Debit.findOrCreate({ where: { cents: 2 }, transaction });
+      await outbox.add(transaction, { key: "k", topic: "t" });
+    });
+    throw new Error("the handler's own error");
+  };
+  await assert.rejects(deliver(db, handler), /own error/);
+  assert.deepEqual([await counts(), await count("stray_out_events")], [{ debits: 2, keys: 0 }, 1]);
 });

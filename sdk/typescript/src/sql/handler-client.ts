@@ -47,7 +47,7 @@ export function textOf(statement: Query): string {
 }
 
 /** Fails a call of `query`. A caller that passes a callback would ignore a rejected promise. */
-export function refuse(error: Error, args: unknown[]): Promise<never> {
+function refuse(error: Error, args: unknown[]): Promise<never> {
   if (typeof args.at(-1) === "function") throw error;
   return Promise.reject(error);
 }

@@ -4,6 +4,7 @@ import { invalid } from "../core/errors.js";
 import { checkFunction } from "../core/validate.js";
 import { rootKind, toClient } from "./client.js";
 import { isTransact, LibraryTransactions } from "./library-transactions.js";
+import { rejectNestedWrites } from "./nested-transactions.js";
 import { isPool, PoolTransactions } from "./pool-transactions.js";
 import type { Transactions } from "./transactions.js";
 import type { SqlRoot, Transact, TransactionOf } from "./types.js";
@@ -34,11 +35,11 @@ export function inTransaction<D extends SqlRoot, T>(
  */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- C cannot be inferred from a function's body
 export function inTransaction<T, C = any>(transact: Transact<C>, fn: (transaction: C) => T | PromiseLike<T>): Promise<T>;
-export async function inTransaction(db: unknown, fn: (transaction: unknown) => unknown): Promise<unknown> {
+export async function inTransaction(db: object, fn: (transaction: unknown) => unknown): Promise<unknown> {
   checkFunction("fn", fn);
-  return transactionsOf(db).run(async ({ transaction, requireCommit }) => {
+  return transactionsOf(db).run(async ({ transaction, client, requireCommit }) => {
     await requireCommit();
-    return fn(transaction);
+    return rejectNestedWrites(db, client, () => fn(transaction));
   });
 }
 

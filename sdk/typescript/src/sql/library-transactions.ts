@@ -21,6 +21,7 @@ export class LibraryTransactions<C> implements Transactions<C> {
   async run<T>(work: Work<C, T>): Promise<T> {
     let id: unknown;
     const result = await this.#runUnconfirmed((transaction, client) => {
+      id = undefined; // The application's function may retry the transaction.
       const requireCommit = async () => {
         [id] = await queryRow(client, TRANSACTION_ID);
       };

@@ -46,6 +46,11 @@ export function runningEnclosingCalls(): Call[] {
   return calls.filter((call) => runningCalls.get(connectionOf(call.client))?.has(call));
 }
 
+/** Runs `work`, and whatever it starts, as code that no call encloses. */
+export function outsideCalls<T>(work: () => T): T {
+  return enclosingCalls.run([], work);
+}
+
 /** Like `unlessBusy`, and the client is in use until `work` ends. */
 export function exclusively<T>(client: SqlClient, work: (call: Call) => Promise<T>): Promise<T> {
   return unlessBusy(client, () => {

@@ -1,16 +1,18 @@
-// Runs transactions on a node-postgres pool, and keeps a handler's writes off that pool.
-
-import { AsyncResource } from "node:async_hooks";
+// Runs transactions on a node-postgres pool.
 
 import { errorFor } from "../core/errors.js";
 import { onAbort, settleWithin } from "../core/timing.js";
-import { lend, type Query, refuse, textOf } from "./handler-client.js";
-import { type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
+import { queryRow } from "./client.js";
+import { lend } from "./handler-client.js";
+import { guardPool } from "./pool-guard.js";
+import { type Origin, setOrigin } from "./stray-writes.js";
 import { rolledBack, survive, type Transactions, type Work } from "./transactions.js";
 import type { SqlClient, SqlPool } from "./types.js";
 
 /** BEGIN waits for no lock, so this much silence means that the server has disappeared. */
 const BEGIN_MS = 20_000;
+/** ROLLBACK waits for any query that the handler has left running. Closing the connection does not. */
+const ROLLBACK_MS = 1_000;
 const STRAY_WRITE_REMEDY =
   "use the client that the function receives, and not the pool, or use a second pool for a write that must be separate";
 /** The response to COMMIT shows a rollback, so every commit is confirmed at no cost. */
@@ -30,7 +32,7 @@ export class PoolTransactions<C> implements Transactions<C> {
   ) {
     this.#origin = { database: pool, remedy: STRAY_WRITE_REMEDY };
     survive(pool);
-    guardQueries(pool, this.#origin);
+    guardPool(pool, this.#origin);
   }
 
   async run<T>(work: Work<C, T>, signal?: AbortSignal): Promise<T> {
@@ -54,7 +56,7 @@ export class PoolTransactions<C> implements Transactions<C> {
   }
 }
 
-/** After an error, this closes the connection, on which the handler may still have a query. */
+/** After an error, this rolls back, and closes the connection unless it is known to be usable. */
 async function withConnection<T>(
   pool: SqlPool,
   signal: AbortSignal | undefined,
@@ -72,9 +74,23 @@ async function withConnection<T>(
     const result = await use(client);
     release(false);
     return result;
+  } catch (error) {
+    const isUsable = await settleWithin(rollBack(client), ROLLBACK_MS);
+    release(!isUsable);
+    throw error;
   } finally {
     stopListening();
-    release(true);
+  }
+}
+
+/** Reports whether the connection is usable. One to a former primary would fail for as long as it is pooled. */
+async function rollBack(client: SqlClient): Promise<boolean> {
+  try {
+    await client.query("ROLLBACK");
+    const [readOnly] = await queryRow(client, "SHOW transaction_read_only");
+    return readOnly === "off";
+  } catch {
+    return false;
   }
 }
 
@@ -87,28 +103,4 @@ async function begin(client: SqlClient): Promise<void> {
 async function commit(client: SqlClient): Promise<void> {
   const { command } = (await client.query("COMMIT")) as { command?: string };
   if (command === "ROLLBACK") throw rolledBack();
-}
-
-const guardedPools = new WeakSet<SqlPool>();
-
-function guardQueries(pool: SqlPool, origin: Origin): void {
-  if (guardedPools.has(pool)) return;
-  guardedPools.add(pool);
-  const send = pool.query.bind(pool) as (...args: unknown[]) => ReturnType<SqlClient["query"]>;
-  pool.query = (statement: Query, ...rest: unknown[]) => {
-    try {
-      rejectStrayWrite(origin, undefined, textOf(statement));
-    } catch (error) {
-      return refuse(error as Error, rest);
-    }
-    return send(statement, ...rest.map(keepContext));
-  };
-}
-
-/**
- * A callback would run in the context of the code that opened the connection. If that was a handler,
- * another request's write would look like the handler's.
- */
-function keepContext(argument: unknown): unknown {
-  return typeof argument === "function" ? AsyncResource.bind(argument as () => unknown) : argument;
 }

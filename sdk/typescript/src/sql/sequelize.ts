@@ -3,7 +3,7 @@
 import { adapterOf, property, unsupported } from "./adapter.js";
 import { runningEnclosingCalls } from "./overlap.js";
 import { warnOfMissingMember } from "./private-members.js";
-import { type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
+import { markSeparate, type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
 import type { SqlAdapter, SqlClient } from "./types.js";
 
 interface Sequelize {
@@ -14,6 +14,7 @@ interface Sequelize {
   };
   getDialect(): string;
   query: (sql: string | { query: string }, options?: QueryOptions) => Promise<unknown>;
+  transaction: (options?: QueryOptions, work?: (transaction: Transaction) => unknown) => Promise<unknown>;
 }
 
 interface QueryOptions {
@@ -67,7 +68,7 @@ class SequelizeAdapter implements SqlAdapter {
   }
 
   beforeHandler(): () => void {
-    joinHandlersQueries(this.sequelize);
+    wrapMethods(this.sequelize);
     const kept = withParents(this.innermost).map(({ _afterCommitHooks: hooks }) => ({ hooks, count: hooks.length }));
     return () => {
       for (const { hooks, count } of kept) hooks.splice(count);
@@ -97,13 +98,18 @@ function checkMembers(transaction: Transaction): void {
 
 const wrapped = new WeakSet<Sequelize>();
 
+function wrapMethods(sequelize: Sequelize): void {
+  if (wrapped.has(sequelize)) return;
+  wrapped.add(sequelize);
+  joinHandlersQueries(sequelize);
+  observeSeparateTransactions(sequelize);
+}
+
 /**
  * Gives the handler's transaction to its queries that name none, as Sequelize's CLS option does. A hook
  * cannot do that, because it runs after the query has taken another connection.
  */
 function joinHandlersQueries(sequelize: Sequelize): void {
-  if (wrapped.has(sequelize)) return;
-  wrapped.add(sequelize);
   const original = sequelize.query;
   sequelize.query = async (sql, options) => {
     const handler = enclosingHandler(sequelize);
@@ -112,6 +118,24 @@ function joinHandlersQueries(sequelize: Sequelize): void {
     const text = typeof sql === "string" ? sql : sql.query;
     rejectStrayWrite(originOf(sequelize), withParents(transaction).at(-1), text);
     return original.call(sequelize, sql, { ...options, transaction });
+  };
+}
+
+/** Notices the option `transaction: null`, which findOrCreate also passes on to this method. */
+function observeSeparateTransactions(sequelize: Sequelize): void {
+  const original = sequelize.transaction;
+  sequelize.transaction = async (...args) => {
+    const [options, work] = args;
+    if (options?.transaction !== null) return original.apply(sequelize, args);
+    if (work) {
+      return original.call(sequelize, options, (transaction) => {
+        markSeparate(transaction);
+        return work(transaction);
+      });
+    }
+    const transaction = (await original.call(sequelize, options)) as Transaction;
+    markSeparate(transaction);
+    return transaction;
   };
 }
 

@@ -10,11 +10,14 @@ export interface Origin {
   database: object;
   /** Tells the user how to write through the handler's transaction. */
   remedy: string;
+  /** Whether `once` has run in a transaction of this origin. */
+  hasRunOnce?: boolean;
 }
 
 export class StrayWriteError extends HandlerError {}
 
 const origins = new WeakMap<object, Origin>();
+const separateTransactions = new WeakSet<object>();
 /** Has an entry for as long as a rejected write can still fail the call. */
 const attempts = new WeakMap<Call, { rejection?: StrayWriteError }>();
 
@@ -23,10 +26,25 @@ export function setOrigin(transaction: object, origin: Origin): void {
   origins.set(transaction, origin);
 }
 
+export function hasOrigin(transaction: object): boolean {
+  return origins.has(transaction);
+}
+
+export function clearOrigin(transaction: object): void {
+  origins.delete(transaction);
+}
+
+/** Lets a handler write in a transaction that the application has declared as separate. */
+export function markSeparate(transaction: object): void {
+  separateTransactions.add(transaction);
+}
+
 /** Runs `work`, and fails if it has tried a stray write, even if it has caught that error. */
 export async function failOnStrayWrite<T>(call: Call, work: () => Promise<T>): Promise<T> {
   const attempt: { rejection?: StrayWriteError } = {};
   attempts.set(call, attempt);
+  const origin = origins.get(connectionOf(call.client));
+  if (origin) origin.hasRunOnce = true;
   try {
     const result = await work();
     if (attempt.rejection) throw attempt.rejection;
@@ -40,26 +58,38 @@ export async function failOnStrayWrite<T>(call: Call, work: () => Promise<T>): P
 
 /** Throws if a handler is about to write to its database, but not through its transaction. */
 export function rejectStrayWrite(origin: Origin, transaction: object | undefined, statement: string): void {
-  const calls = runningEnclosingCalls().filter((call) => isAttemptOn(origin.database, call));
-  const innermost = calls.at(-1);
-  if (!innermost || connectionOf(innermost.client) === transaction || !isWrite(statement)) return;
+  if (isOutsideAttempt(origin, transaction) && isWrite(statement)) throw failAttempts(origin);
+}
 
+/** Whether the current code belongs to a handler on this database that has another transaction. */
+export function isOutsideAttempt(origin: Origin, transaction: object | undefined): boolean {
+  if (transaction && separateTransactions.has(transaction)) return false;
+  const innermost = enclosingAttemptsOn(origin.database).at(-1);
+  return innermost !== undefined && connectionOf(innermost.client) !== transaction;
+}
+
+/** Fails the enclosing attempts on this database because of a stray write, and returns their error. */
+export function failAttempts(origin: Origin): StrayWriteError {
   const problem = "the function of once writes outside its transaction, so a redelivery could repeat the write";
   const rejection = new StrayWriteError(`${problem}; ${origin.remedy}`, {
     code: "HANDLER_FAILED",
     outcome: "not_applied",
   });
-  for (const call of calls) {
+  for (const call of enclosingAttemptsOn(origin.database)) {
     const attempt = attempts.get(call);
     if (attempt) attempt.rejection ??= rejection;
   }
-  throw rejection;
+  return rejection;
 }
 
 /** Like `rejectStrayWrite`, for a transaction of any library. It ignores one of an unknown origin. */
 export function rejectStrayWriteIn(transaction: object, statement: string): void {
   const origin = origins.get(transaction);
   if (origin) rejectStrayWrite(origin, transaction, statement);
+}
+
+function enclosingAttemptsOn(database: object): Call[] {
+  return runningEnclosingCalls().filter((call) => isAttemptOn(database, call));
 }
 
 function isAttemptOn(database: object, call: Call): boolean {

@@ -1,16 +1,19 @@
 // Adapts TypeORM's EntityManager, and the DataSource, QueryRunner or Repository that has one.
 
 import { property, transactionEnded, unsupported } from "./adapter.js";
-import { type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
+import { failAttempts, isOutsideAttempt, type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
 import type { SqlAdapter, SqlClient } from "./types.js";
 
-interface QueryRunner {
+/** TypeORM 1 renamed `connection`. */
+type HasDataSource = { dataSource: DataSource } | { connection: DataSource };
+
+type QueryRunner = HasDataSource & {
   isReleased: boolean;
   isTransactionActive: boolean;
   manager: EntityManager;
   connect(): Promise<SqlClient>;
   release(): Promise<void>;
-}
+};
 
 interface DataSource {
   options: { type: string; cache?: boolean | { tableName?: string } };
@@ -18,8 +21,7 @@ interface DataSource {
   createQueryRunner(mode: "master"): QueryRunner;
 }
 
-/** TypeORM 1 renamed `connection`. */
-type EntityManager = { queryRunner?: QueryRunner } & ({ dataSource: DataSource } | { connection: DataSource });
+type EntityManager = HasDataSource & { queryRunner?: QueryRunner };
 
 export function fromTypeorm(db: unknown): SqlAdapter | undefined {
   const manager = [db, property(db, "manager")].find(isEntityManager);
@@ -31,8 +33,8 @@ function isEntityManager(value: unknown): value is EntityManager {
   return typeof kind === "symbol" && Boolean(kind.description?.endsWith("EntityManager"));
 }
 
-function dataSourceOf(manager: EntityManager): DataSource {
-  return "dataSource" in manager ? manager.dataSource : manager.connection;
+function dataSourceOf(owner: HasDataSource): DataSource {
+  return "dataSource" in owner ? owner.dataSource : owner.connection;
 }
 
 /** The transactions in which the inbox has rolled back a handler's changes. */
@@ -64,6 +66,7 @@ class TypeormAdapter implements SqlAdapter {
   }
 
   beforeHandler(): () => void {
+    if (this.transaction) guardWrites(this.transaction);
     if (!this.dataSource.subscribers.includes(observer)) this.dataSource.subscribers.push(observer);
     return () => this.transaction && partlyUndone.add(this.transaction);
   }
@@ -85,13 +88,43 @@ function isForCache({ options: { cache } }: DataSource, query: string): boolean 
   return query.includes(`"${table}"`);
 }
 
-/** A TypeORM subscriber that rejects stray writes, and warns of what the inbox cannot undo. */
-const observer = {
-  beforeQuery({ queryRunner, query }: { queryRunner: QueryRunner; query: string }): void {
-    const dataSource = dataSourceOf(queryRunner.manager);
-    if (!isForCache(dataSource, query)) rejectStrayWrite(originOf(dataSource), queryRunner, query);
-  },
+/** These methods of a manager wait for a connection to read or to begin a transaction before they write. */
+const PERSISTING_METHODS = ["save", "remove", "softRemove", "recover"];
+const guardedPrototypes = new WeakSet<object>();
 
+/**
+ * Wraps the public methods of all query runners and managers. A subscriber would not do, because it runs
+ * after the wait for a connection, which never ends if the handlers hold them all.
+ */
+function guardWrites(runner: QueryRunner): void {
+  const runners = Object.getPrototypeOf(runner) as object;
+  if (guardedPrototypes.has(runners)) return;
+  guardedPrototypes.add(runners);
+  checkBefore(runners, "query", checkQuery);
+  const managers = Object.getPrototypeOf(runner.manager) as object;
+  for (const name of PERSISTING_METHODS) checkBefore(managers, name, checkManager);
+}
+
+function checkBefore(prototype: object, name: string, check: (self: never, firstArgument: never) => void): void {
+  const original = Reflect.get(prototype, name) as (...args: unknown[]) => Promise<unknown>;
+  Reflect.set(prototype, name, async function (this: never, ...args: [never, ...unknown[]]) {
+    check(this, args[0]);
+    return original.apply(this, args);
+  });
+}
+
+function checkQuery(runner: QueryRunner, query: string): void {
+  const dataSource = dataSourceOf(runner);
+  if (!isForCache(dataSource, query)) rejectStrayWrite(originOf(dataSource), runner, query);
+}
+
+function checkManager(manager: EntityManager): void {
+  const origin = originOf(dataSourceOf(manager));
+  if (isOutsideAttempt(origin, manager.queryRunner)) throw failAttempts(origin);
+}
+
+/** A TypeORM subscriber that warns of what the inbox cannot undo. */
+const observer = {
   afterTransactionRollback({ queryRunner }: { queryRunner: QueryRunner }): void {
     if (!queryRunner.isTransactionActive) partlyUndone.delete(queryRunner);
   },

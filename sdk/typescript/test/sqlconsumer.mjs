@@ -230,8 +230,8 @@ test("a late query of a failed handler is not committed", async () => {
 test("a write through the consumer's pool fails the attempt, whatever the handler does with the error", async () => {
   const { consumer, count, insert } = await setUp();
   const write = () => pool.query(insert.replace("(1)", "(2)"));
-  for (const then of [write, () => write().catch(String), () => write().catch(throwing(new GiveUp("bad message")))]) {
-    const { status, error } = await consumer(then).attempt(message());
+  for (const onError of [undefined, String, throwing(new GiveUp("bad message")), throwing(new RetryLater("later"))]) {
+    const { status, error } = await consumer(() => write().catch(onError)).attempt(message());
     assert.deepEqual([status, await count()], ["failed", 0]);
     assert.match(error.message, /writes outside its transaction.*not the pool/);
   }

@@ -2,6 +2,7 @@
 // PostgreSQL, and runs this file next to the examples.
 
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { after, beforeEach, test } from "node:test";
 
@@ -99,6 +100,35 @@ for (const [name, { db, run, runOutside, runSeparately, remedy }] of Object.entr
     onCommit();
     await task;
     assert.deepEqual(await counts(), { debits: 2, keys: 1 });
+  });
+
+  test(`${name}: a shared queue can run a handler's own write in another handler's context`, async () => {
+    let onQueue;
+    const queued = new Promise((resolve) => (onQueue = resolve));
+    const enqueue = (task) => new Promise((resolve) => onQueue(() => resolve(task())));
+    const waiting = deliver(db, (tx) => enqueue(() => run(tx, INSERT)));
+    const draining = deliver(db, async () => {
+      const task = await queued;
+      task();
+      await waiting;
+    });
+    await Promise.allSettled([waiting, draining]);
+    assert.deepEqual(await counts(), { debits: 1, keys: 2 });
+  });
+
+  test(`${name}: another request's bound task can write when a handler starts it`, async () => {
+    await deliver(db, AsyncResource.bind(() => runOutside(INSERT)));
+    assert.deepEqual(await counts(), { debits: 1, keys: 1 });
+  });
+
+  test(`${name}: the error names the table but no value, and keeps the handler's own error`, async () => {
+    const declined = new Error("card declined");
+    const handler = async () => {
+      await runOutside(`/* tag */ UPDATE public."debits" SET payment = 'secret'`).catch(String);
+      throw declined;
+    };
+    const message = /^(?!.*secret).*\(UPDATE public\."debits"\).*card declined/;
+    await assert.rejects(deliver(db, handler), { ...stray(message), cause: declined });
   });
 }
 
@@ -248,4 +278,30 @@ test("sequelize: transaction: null makes findOrCreate and a transaction separate
   };
   await assert.rejects(deliver(db, handler), /own error/);
   assert.deepEqual([await counts(), await count("stray_out_events")], [{ debits: 2, keys: 0 }, 1]);
+});
+
+test("sequelize: a failed handler's slower branch cannot write, unless it is separate", async (t) => {
+  const { db, Debit } = sequelize;
+  async function afterFailure(late) {
+    let onFailure, branch;
+    const handler = async () => {
+      branch = new Promise((resolve) => (onFailure = resolve)).then(late);
+      throw new Error("the faster branch");
+    };
+    await assert.rejects(deliver(db, handler), /faster branch/);
+    onFailure();
+    return branch;
+  }
+  await assert.rejects(afterFailure(() => Debit.create({ cents: 1 })), /has failed.*await every query/);
+  assert.equal(await afterFailure(() => Debit.count()), 0);
+  await afterFailure(() => Debit.create({ cents: 1 }, { transaction: null }));
+  await afterFailure(() => deliver(db, () => Debit.create({ cents: 1 })));
+
+  // A timer or a subscription that the handler has started keeps its context forever.
+  const now = performance.now.bind(performance);
+  await afterFailure(() => {
+    t.mock.method(performance, "now", () => now() + 3_600_000);
+    return Debit.create({ cents: 1 });
+  });
+  assert.deepEqual(await counts(), { debits: 3, keys: 1 });
 });

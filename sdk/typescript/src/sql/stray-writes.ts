@@ -1,9 +1,9 @@
 // Rejects a handler's write outside the transaction that records its key, and fails that attempt.
 
-import { HandlerError } from "../core/errors.js";
+import { HandlerError, isRetryLater, messageOf } from "../core/errors.js";
 import { connectionOf } from "./adapter.js";
-import { type Call, runningEnclosingCalls } from "./overlap.js";
-import { isWrite } from "./write-statement.js";
+import { type Call, runningCallsOf, runningEnclosingCalls } from "./overlap.js";
+import { describeWrite, isWrite } from "./write-statement.js";
 
 /** A pool or an ORM's root object, whose other connections a handler can reach. */
 export interface Origin {
@@ -15,6 +15,10 @@ export interface Origin {
 }
 
 export class StrayWriteError extends HandlerError {}
+
+const PROBLEM = "the function of once writes outside its transaction";
+const BYSTANDER_HINT = "if it is another request's write, see docs/sql/typescript.md#shared-queues-and-timers";
+const NOT_APPLIED = { code: "HANDLER_FAILED", outcome: "not_applied" } as const;
 
 const origins = new WeakMap<object, Origin>();
 const separateTransactions = new WeakSet<object>();
@@ -50,31 +54,44 @@ export async function failOnStrayWrite<T>(call: Call, work: () => Promise<T>): P
     if (attempt.rejection) throw attempt.rejection;
     return result;
   } catch (error) {
-    throw attempt.rejection ?? error;
+    throw attempt.rejection ? withOwnError(attempt.rejection, error) : error;
   } finally {
     attempts.delete(call);
   }
 }
 
+/** Keeps the error of a handler that has tried the write in order to record that error. */
+function withOwnError(rejection: StrayWriteError, error: unknown): StrayWriteError {
+  // As a cause, RetryLater would make a consumer wait forever.
+  if (messageOf(error).includes(PROBLEM) || isRetryLater(error)) return rejection;
+  const text = `${rejection.message}; the function also failed: ${messageOf(error)}`;
+  return new StrayWriteError(text, { ...NOT_APPLIED, cause: error });
+}
+
 /** Throws if a handler is about to write to its database, but not through its transaction. */
 export function rejectStrayWrite(origin: Origin, transaction: object | undefined, statement: string): void {
-  if (isOutsideAttempt(origin, transaction) && isWrite(statement)) throw failAttempts(origin);
+  if (!isOutsideAttempt(origin, transaction) || !isWrite(statement)) return;
+  throw failAttempts(origin, describeWrite(statement));
 }
 
 /** Whether the current code belongs to a handler on this database that has another transaction. */
 export function isOutsideAttempt(origin: Origin, transaction: object | undefined): boolean {
-  if (transaction && separateTransactions.has(transaction)) return false;
   const innermost = enclosingAttemptsOn(origin.database).at(-1);
-  return innermost !== undefined && connectionOf(innermost.client) !== transaction;
+  if (!innermost) return false;
+  if (!transaction) return true;
+  if (connectionOf(innermost.client) === transaction || separateTransactions.has(transaction)) return false;
+  return !hasOtherHandler(transaction);
+}
+
+/** A shared queue, such as p-queue, can start one handler's task in the context of another handler. */
+function hasOtherHandler(transaction: object): boolean {
+  return runningCallsOf(transaction).some(({ encloses }) => !encloses);
 }
 
 /** Fails the enclosing attempts on this database because of a stray write, and returns their error. */
-export function failAttempts(origin: Origin): StrayWriteError {
-  const problem = "the function of once writes outside its transaction, so a redelivery could repeat the write";
-  const rejection = new StrayWriteError(`${problem}; ${origin.remedy}`, {
-    code: "HANDLER_FAILED",
-    outcome: "not_applied",
-  });
+export function failAttempts(origin: Origin, write: string): StrayWriteError {
+  const text = `${PROBLEM} (${write}), so a redelivery could repeat the write; ${origin.remedy}; ${BYSTANDER_HINT}`;
+  const rejection = new StrayWriteError(text, NOT_APPLIED);
   for (const call of enclosingAttemptsOn(origin.database)) {
     const attempt = attempts.get(call);
     if (attempt) attempt.rejection ??= rejection;

@@ -74,7 +74,8 @@ class TypeormAdapter implements SqlAdapter {
 
 const STRAY_WRITE_REMEDY =
   "use the function's manager, or manager.withRepository(repository), or let injected repositories " +
-  "join the transaction with typeorm-transactional (docs/sql/typescript.md#nestjs-with-typeorm); " +
+  "join the transaction with typeorm-transactional; if you already use it, write through dataSource.manager " +
+  "with the default propagation (docs/sql/typescript.md#nestjs-with-typeorm); " +
   "use a second DataSource for a write that must be separate";
 
 function originOf(dataSource: DataSource): Origin {
@@ -102,7 +103,11 @@ function guardWrites(runner: QueryRunner): void {
   guardedPrototypes.add(runners);
   checkBefore(runners, "query", checkQuery);
   const managers = Object.getPrototypeOf(runner.manager) as object;
-  for (const name of PERSISTING_METHODS) checkBefore(managers, name, checkManager);
+  for (const name of PERSISTING_METHODS) {
+    checkBefore(managers, name, (manager: EntityManager) => {
+      checkManager(manager, name);
+    });
+  }
 }
 
 function checkBefore(prototype: object, name: string, check: (self: never, firstArgument: never) => void): void {
@@ -118,9 +123,9 @@ function checkQuery(runner: QueryRunner, query: string): void {
   if (!isForCache(dataSource, query)) rejectStrayWrite(originOf(dataSource), runner, query);
 }
 
-function checkManager(manager: EntityManager): void {
+function checkManager(manager: EntityManager, method: string): void {
   const origin = originOf(dataSourceOf(manager));
-  if (isOutsideAttempt(origin, manager.queryRunner)) throw failAttempts(origin);
+  if (isOutsideAttempt(origin, manager.queryRunner)) throw failAttempts(origin, `with the method ${method}`);
 }
 
 /** A TypeORM subscriber that warns of what the inbox cannot undo. */

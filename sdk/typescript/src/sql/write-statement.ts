@@ -19,8 +19,16 @@ const WRITES = [
   /^CREATE\s+OR\s+REPLACE\s+FUNCTION\s+pg_temp\./i,
 ];
 
+const VERB_AND_TABLE = /\b(INSERT\s+INTO|UPDATE|DELETE\s+FROM|MERGE\s+INTO|TRUNCATE(\s+TABLE)?|CALL)\s+[\w".]+/i;
+
 /** It does not see a write in a function that a SELECT calls. */
 export function isWrite(query: string): boolean {
   const statements = query.replace(QUOTED_OR_COMMENT, " ").split(";");
   return statements.some((statement) => WRITES.some((write) => write.test(statement.trimStart())));
+}
+
+/** Returns a write's verb and table for an error message, which must not contain its values. */
+export function describeWrite(query: string): string {
+  const withNames = query.replace(QUOTED_OR_COMMENT, (quoted) => (quoted.startsWith('"') ? quoted : " "));
+  return VERB_AND_TABLE.exec(withNames)?.[0] ?? "in a function or a code block";
 }

@@ -185,6 +185,7 @@ const separateWrites = {
   "an injected manager's transaction": ({ injectedManager }) => injectedManager.transaction(save),
   "the propagation REQUIRES_NEW": saveWith(Propagation.REQUIRES_NEW),
   "the propagation NESTED": saveWith(Propagation.NESTED),
+  "the propagation NOT_SUPPORTED": saveWith(Propagation.NOT_SUPPORTED),
 };
 
 for (const [name, write] of Object.entries(joiningWrites)) {

@@ -127,7 +127,7 @@ for (const [name, { db, run, runOutside, runSeparately, remedy }] of Object.entr
       await runOutside(`/* tag */ UPDATE public."debits" SET payment = 'secret'`).catch(String);
       throw declined;
     };
-    const message = /^(?!.*secret).*\(UPDATE public\."debits"\).*card declined/;
+    const message = /^(?!.*secret).*card declined.*\(UPDATE public\."debits"\)/;
     await assert.rejects(deliver(db, handler), { ...stray(message), cause: declined });
   });
 }

@@ -64,7 +64,8 @@ export async function failOnStrayWrite<T>(call: Call, work: () => Promise<T>): P
 function withOwnError(rejection: StrayWriteError, error: unknown): StrayWriteError {
   // As a cause, RetryLater would make a consumer wait forever.
   if (messageOf(error).includes(PROBLEM) || isRetryLater(error)) return rejection;
-  const text = `${rejection.message}; the function also failed: ${messageOf(error)}`;
+  // A dead letter keeps only the start of this text.
+  const text = `the function failed: ${messageOf(error)}; in addition, ${rejection.message}`;
   return new StrayWriteError(text, { ...NOT_APPLIED, cause: error });
 }
 

@@ -25,6 +25,8 @@ from test_sql import DRIVERS, ENGINES, Database, add_effect, concurrently, throw
 UNDONE_COMMIT = "after its handler called commit()"
 SECOND_SESSION = "another session or connection.*create_savepoint.*second engine"
 LOST_WRITE = "undid a write of another session"
+HIDDEN_OBJECTS = "commit hooks.*would miss"
+UNWRITTEN = "without the changes of a message"
 MESSAGE = kvonce.BrokerMessage(b"{}")
 
 every_driver = pytest.mark.parametrize("db", ENGINES, indirect=True)
@@ -538,6 +540,59 @@ def test_a_write_on_another_connection_fails_the_attempt(db, engine, add):
     assert (states(db), db.effects()) == ([], [])
 
 
+@pytest.mark.parametrize("verdict", [kvonce.GiveUp, kvonce.RetryLater])
+def test_a_refused_write_is_an_ordinary_failure_whatever_the_handler_raises(db, engine, add, verdict):
+    def handler(*_):
+        try:
+            write_separately(engine, add(1))
+        except Exception as error:
+            raise verdict("database error") from error
+
+    decision = consumer(db, orm.sessionmaker(engine), handler).attempt(MESSAGE)
+    assert (decision.status, states(db)) == ("failed", [])
+    assert re.search(SECOND_SESSION, str(decision.error))
+
+
+@every_async_driver
+@pytest.mark.parametrize("verdict", [kvonce.GiveUp, kvonce.RetryLater])
+def test_a_refused_async_write_is_an_ordinary_failure_too(db, async_engine, verdict):
+    async def handler(*_):
+        try:
+            async with async_engine.begin() as connection:
+                await connection.execute(insert(db, 1))
+        except Exception as error:
+            raise verdict("database error") from error
+
+    decision = asyncio.run(consumer(db, async_sessionmaker(async_engine), handler).attempt_async(MESSAGE))
+    assert (decision.status, states(db)) == ("failed", [])
+
+
+@every_driver
+@pytest.mark.parametrize("caller", ["session", "connection", "consumer"])
+def test_an_object_that_is_left_in_another_session_fails_the_attempt(db, engine, add, caller):
+    with orm.Session(engine) as other, pytest.raises(kvonce.HandlerError, match=SECOND_SESSION):
+        call(db, engine, caller, lambda _: add(1)(other))
+    assert states(db) == []
+
+
+def test_an_object_may_be_left_in_a_session_of_a_second_engine(db, engine, add):
+    other_engine = sqlalchemy.create_engine(ENGINES[db.driver], poolclass=sqlalchemy.NullPool)
+    with orm.Session(other_engine) as other, orm.Session(engine) as earlier, orm.Session() as unbound:
+        add(1)(earlier)
+        call(db, engine, "session", lambda _: [add(2)(other), add(3)(unbound)])
+    assert states(db) == ["done"]
+
+
+@pytest.mark.parametrize("db", ["psycopg", "pymysql"], indirect=True)  # SQLite has one writer at a time.
+def test_a_nested_call_in_its_own_transaction_can_find_a_duplicate(db, engine, add):
+    def step(session):
+        db.inbox.once(session, "step", add(1))
+
+    write_separately(engine, step)
+    call(db, engine, "session", lambda _: write_separately(engine, step))
+    assert (states(db), db.effects()) == (["done", "done"], [1])
+
+
 def test_a_nested_call_on_another_engine_does_not_hide_a_second_session(db, engine, add):
     def outer(_):
         with other_engine.begin() as connection, contextlib.suppress(kvonce.HandlerError):
@@ -980,18 +1035,26 @@ def hooked_sessions(db, add, bind=None):
     return sessions, jobs
 
 
+def queueing_sessions(add, bind):
+    """Return a factory whose sessions write the effects in info["queue"] at a commit, and then clear it."""
+
+    def write_queue(session):
+        for n in session.info.get("queue", []):
+            add(n + next(repeats))(session)
+
+    repeats = itertools.count(step=100)
+    sessions = orm.sessionmaker(bind)
+    sqlalchemy.event.listen(sessions, "before_commit", write_queue)
+    sqlalchemy.event.listen(sessions, "after_commit", lambda session: session.info.clear())
+    return sessions
+
+
 @every_driver
 @pytest.mark.parametrize("caller", ["session", "consumer"])
-@pytest.mark.parametrize("commits", [False, True])
-def test_commit_listeners_see_the_real_commit(db, engine, add, caller, commits):
-    def apply(session):
-        add(1)(session)
-        if commits:
-            session.commit()
-
+def test_commit_listeners_see_the_real_commit(db, engine, add, caller):
     sessions, jobs = hooked_sessions(db, add, engine)
     for _ in range(2):
-        call(db, engine, caller, apply, sessions)
+        call(db, engine, caller, add(1), sessions)
     assert (states(db), jobs) == (["done"], [[-1, 1], [-1, 1]])
 
 
@@ -1006,7 +1069,10 @@ def test_async_commit_listeners_see_the_real_commit(db, async_engine, add):
 
     async def main():
         async with sessions() as session:
-            await db.inbox.once_async(session, "first", commit)
+            with pytest.raises(kvonce.HandlerError, match=HIDDEN_OBJECTS):
+                await db.inbox.once_async(session, "first", commit)
+            await db.inbox.once_async(session, "first", add(1))
+            await session.commit()
         await consumer(db, sessions, handler).attempt_async(MESSAGE)
 
     blocking_sessions, jobs = hooked_sessions(db, add)
@@ -1015,21 +1081,234 @@ def test_async_commit_listeners_see_the_real_commit(db, async_engine, add):
     assert jobs[:2] == [[-1, 1], [-2, -1, 1, 2]]
 
 
-@pytest.mark.parametrize("kind", ["session", "session's connection"])
-def test_commit_listeners_see_each_message_of_a_batch(db, engine, add, kind):
-    sessions, jobs = hooked_sessions(db, add, engine)
-    with sessions.begin() as session:
-        owner = session if kind == "session" else session.connection()
-        for key, n in [("a", 1), ("a", 9), ("b", 2)]:
-            db.inbox.once(owner, key, lambda _, n=n: add(n)(session))
-    assert jobs == [[-2, -1, 1, 2]]
+@every_driver
+@pytest.mark.parametrize("caller", ["session", "consumer"])
+def test_a_deferred_commit_neither_repeats_before_commit_nor_hides_objects_from_it(db, engine, add, caller):
+    def apply(flushes, session):
+        add(1)(session)
+        session.info["queue"] = [2]
+        if flushes:
+            session.flush()
+        with contextlib.suppress(kvonce.HandlerError):
+            session.commit()
+
+    sessions = queueing_sessions(add, engine)
+    with pytest.raises(kvonce.HandlerError, match=HIDDEN_OBJECTS):
+        call(db, engine, caller, functools.partial(apply, False), sessions)
+    call(db, engine, caller, functools.partial(apply, True), sessions)
+    assert (states(db), db.effects()) == (["done"], [1, 2])
 
 
-def test_the_objects_of_a_bound_session_with_listeners_commit_with_its_connection(db, engine, add):
-    with engine.begin() as connection:
+@every_driver
+def test_a_batch_neither_repeats_before_commit_nor_hides_objects_from_it(db, engine, add):
+    with queueing_sessions(add, engine).begin() as session:
+        db.inbox.once(session, "a", add(1))
+        session.info["queue"] = [2]
+        with pytest.raises(kvonce.InvalidArgumentError, match=HIDDEN_OBJECTS):
+            db.inbox.once(session, "b", add(3))
+        session.flush()
+        db.inbox.once(session, "b", add(3))
+    assert (states(db), db.effects()) == (["done", "done"], [1, 2, 3])
+
+
+def test_before_commit_runs_once_for_a_session_in_a_savepoint(db, engine, add):
+    def apply(session):
+        add(1)(session)
+        session.info["queue"] = [2]
+
+    with queueing_sessions(add, engine).begin() as session, session.begin_nested():
+        db.inbox.once(session, "a", apply)
+    with engine.begin() as connection:  # as in a test suite's fixture
         sessions, _ = hooked_sessions(db, add, connection)
-        db.inbox.once(sessions(), "k", add(1))
-    assert db.effects() == [-1, 1]
+        with sessions(join_transaction_mode="create_savepoint") as session:
+            db.inbox.once(session, "b", add(3))
+            session.commit()
+    assert db.effects() == [-3, 1, 2, 3]
+
+
+def test_a_call_on_a_connection_cannot_leave_objects_to_a_sessions_listeners(db, engine, add):
+    sessions, _ = hooked_sessions(db, add, engine)
+    with sessions() as session, pytest.raises(kvonce.InvalidArgumentError, match=HIDDEN_OBJECTS):
+        db.inbox.once(session.connection(), "k", lambda _: add(1)(session))
+    assert states(db) == []
+
+
+def test_a_connection_cannot_commit_without_the_objects_of_its_session(db, engine, add):
+    with engine.connect() as connection:
+        connection.begin()
+        sessions, _ = hooked_sessions(db, add, connection)
+        with sessions() as session:
+            db.inbox.once(session, "k", add(1))
+        with pytest.raises(kvonce.InvalidArgumentError, match=UNWRITTEN):
+            connection.commit()
+    assert states(db) == []
+
+
+def stored_effect(db):
+    """Store the effect 1, and return a class that can change its number."""
+
+    class Effect(orm.declarative_base()):
+        __tablename__ = f"{db.prefix}_effects"
+        n = sqlalchemy.Column(sqlalchemy.Integer, primary_key=True, autoincrement=False)
+
+    db.execute("INSERT INTO {}_effects VALUES (1)")
+    return Effect
+
+
+def increment(effect):
+    effect.n += 10
+
+
+DISCARDS = {
+    "refresh": lambda session, effect: session.refresh(effect),
+    "expire and change": lambda session, effect: session.expire(effect) or increment(effect),
+    "expunge": lambda session, _: session.expunge_all(),
+    "connection's commit": lambda session, _: session.connection().commit(),
+}
+
+
+@every_driver
+@pytest.mark.parametrize("discard", DISCARDS.values(), ids=DISCARDS)
+def test_a_key_never_commits_without_the_changes_that_await_before_commit(db, engine, add, discard):
+    def discard_and_commit():
+        discard(session, effect)
+        session.commit()
+
+    effect_class = stored_effect(db)
+    sessions, _ = hooked_sessions(db, add, engine)
+    with sessions() as session:
+        effect = session.get(effect_class, 1)
+        db.inbox.once(session, "k", lambda _: increment(effect))
+        with pytest.raises(kvonce.InvalidArgumentError, match=UNWRITTEN):
+            discard_and_commit()
+        with pytest.raises((kvonce.InvalidArgumentError, sqlalchemy.exc.PendingRollbackError)):
+            session.commit()
+        session.rollback()
+        assert (states(db), db.effects()) == ([], [1])
+
+        effect = session.get(effect_class, 1)
+        db.inbox.once(session, "k", lambda _: increment(effect))
+        increment(effect)
+        session.flush()
+        session.refresh(effect)
+        session.commit()
+    assert (states(db), db.effects()) == (["done"], [21])
+
+
+@every_async_driver
+def test_an_async_key_never_commits_without_the_changes_that_await_before_commit(db, async_engine, add):
+    async def main():
+        async with AsyncSession(async_engine, sync_session_class=sessions.class_) as session:
+            await db.inbox.once_async(session, "k", add(1))
+            session.expunge_all()
+            await session.commit()
+
+    sessions, _ = hooked_sessions(db, add)
+    with pytest.raises(kvonce.InvalidArgumentError, match=UNWRITTEN):
+        asyncio.run(main())
+    assert states(db) == []
+
+
+def test_a_flush_listener_may_replace_the_changes_that_await_before_commit(db, engine, add):
+    def replace_change(session, *_):
+        for effect in session.dirty:
+            session.expire(effect)
+            add(effect.n + 1)(session)
+
+    effect_class = stored_effect(db)
+    sessions, _ = hooked_sessions(db, add, engine)
+    sqlalchemy.event.listen(sessions, "before_flush", replace_change)
+    call(db, engine, "session", lambda session: increment(session.get(effect_class, 1)), sessions)
+    assert (states(db), db.effects()) == (["done"], [1, 2])
+
+
+@every_driver
+def test_after_commit_listeners_alone_postpone_no_flush(db, engine, add):
+    effect_class = stored_effect(db)
+    sessions = orm.sessionmaker(engine)
+    jobs = []
+    sqlalchemy.event.listen(sessions, "after_commit", lambda _: jobs.append(db.effects()))
+    with sessions.begin() as session:
+        effect = session.get(effect_class, 1)
+        db.inbox.once(session, "a", lambda _: increment(effect))
+        session.refresh(effect)
+        add(2)(session)
+        db.inbox.once(session, "b", lambda _: add(3)(session) and session.commit())
+    assert jobs == [[2, 3, 11]]
+
+
+@pytest.mark.parametrize("hook", ["before_commit", "after_commit"])
+def test_the_last_flush_of_a_session_with_listeners_cannot_write_separately(db, engine, add, hook):
+    sessions = orm.sessionmaker(engine)
+    sqlalchemy.event.listen(sessions, hook, lambda _: None)
+    sqlalchemy.event.listen(sessions, "after_flush", lambda *_: write_separately(engine, add(2)))
+    with pytest.raises(kvonce.HandlerError, match=SECOND_SESSION):
+        call(db, engine, "session", add(1), sessions)
+    assert (states(db), db.effects()) == ([], [])
+
+
+@pytest.mark.parametrize("db", ["pymysql"], indirect=True)
+@pytest.mark.parametrize("flushes", [False, True])
+def test_a_session_with_listeners_returns_its_connection_with_the_right_database(db, engine, add, flushes):
+    def switch(session):
+        session.execute(sqlalchemy.text("USE mysql"))
+        if flushes:
+            add(1)(session)
+            session.flush()
+
+    sessions, _ = hooked_sessions(db, add, engine)
+    with pytest.raises(Exception, match="doesn't exist"):
+        call(db, engine, "session", switch, sessions)
+    with engine.connect() as connection:
+        assert connection.exec_driver_sql("SELECT DATABASE()").scalar() == "sdk"
+
+
+def test_the_error_of_a_session_with_listeners_says_where_to_record_it(db, engine, add):
+    sessions, _ = hooked_sessions(db, add, engine)
+    with sessions.begin() as session, pytest.raises(BusinessError, match="record the failure in a new transaction"):
+        db.inbox.once(session, "k", lambda _: throw(BusinessError()))
+    with sessions() as session:
+        session.execute(sqlalchemy.text("SELECT 1"))
+        with pytest.raises(BusinessError):
+            db.inbox.once(session, "k", lambda _: throw(BusinessError()))
+        with pytest.raises(kvonce.InvalidArgumentError, match="roll back before you record the failure"):
+            session.commit()
+
+
+@every_async_driver
+def test_an_async_sessions_overridden_commit_cannot_run_early(db, async_engine):
+    class NotifyingSession(AsyncSession):
+        async def commit(self):
+            await super().commit()
+            jobs.append(states(db))
+
+    async def main():
+        async with NotifyingSession(async_engine) as session:
+            with pytest.raises(kvonce.HandlerError, match="overrides it"):
+                await db.inbox.once_async(session, "k", NotifyingSession.commit)
+            await db.inbox.once_async(session, "k", lambda _: None)
+            await session.commit()
+
+    jobs = []
+    asyncio.run(main())
+    assert jobs == [["done"]]
+
+
+@every_driver
+@pytest.mark.parametrize("caller", ["session", "consumer"])
+def test_a_listener_that_the_function_registers_sees_the_real_commit_or_fails_the_attempt(db, engine, add, caller):
+    def apply(session):
+        add(1)(session)
+        sqlalchemy.event.listen(session, "after_commit", lambda _: jobs.append(db.effects()), once=True)
+
+    jobs = []
+    sessions = orm.sessionmaker(engine)
+    with pytest.raises(kvonce.HandlerError, match="registered a commit listener"):
+        call(db, engine, caller, apply, sessions)
+    assert (states(db), jobs) == ([], [])
+    sqlalchemy.event.listen(sessions, "after_commit", lambda _: None)
+    call(db, engine, caller, apply, sessions)
+    assert jobs == [[1]]
 
 
 def test_a_listener_that_understands_savepoints_keeps_working(db, engine, add):
@@ -1076,6 +1355,7 @@ def test_a_session_with_listeners_reports_that_a_failure_undoes_earlier_messages
     sessions, jobs = hooked_sessions(db, add, engine)
     with sessions() as session:
         db.inbox.once(session, "earlier", add(1))
+        session.flush()
         with pytest.raises(BusinessError):
             db.inbox.once(session, "k", lambda s: add(2)(s) and throw(BusinessError()))
         with pytest.raises(kvonce.InvalidArgumentError, match="its own transaction"):
@@ -1083,6 +1363,7 @@ def test_a_session_with_listeners_reports_that_a_failure_undoes_earlier_messages
         session.rollback()
 
         db.inbox.once(session, "earlier", add(1))
+        session.flush()
         with pytest.raises(kvonce.HandlerError, match="rolled back the whole transaction"):
             db.inbox.once(session, "k", lambda s: add(object())(s) and s.flush())
         session.rollback()

@@ -161,7 +161,8 @@ def test_background_tasks_that_would_delay_the_response_are_rejected_before_the_
     else:
         app.mount("/v1", shop(SESSION, notify))
     server = Server(app.build_middleware_stack())
-    with pytest.raises(ValueError, match=r'/charges has BackgroundTasks.*\(session\); pass scope="function"'):
+    refusal = r'/charges has BackgroundTasks.*\(session\); pass scope="function".*must return'
+    with pytest.raises(ValueError, match=refusal):
         post(server, "/v1/charges")
     assert server.nodes.calls() == []
 

@@ -243,6 +243,24 @@ def test_every_form_of_once_rejects_a_secret():
                 call()
 
 
+@pytest.mark.parametrize("hint", [Any, dict[str, Any]])
+def test_a_secret_that_the_annotation_does_not_show_is_not_stored_as_asterisks(hint):
+    sign_up = returning({"logins": [Login(password="secret")]}, hint)
+    with pytest.raises(kvonce.ResultUnavailableError, match=r"Login\.password is a secret.*serializer"):
+        Nodes().client().once("c", "k", sign_up)
+    inbox = kvonce.SqlInbox("sqlite", "c")
+    with contextlib.closing(sqlite3.connect(":memory:")) as connection:
+        inbox.create_schema(connection)
+        connection.execute("BEGIN IMMEDIATE")
+        with pytest.raises(TypeError, match=r"Login\.password is a secret.*serializer"):
+            inbox.once(connection, "k", sign_up)
+
+
+def test_a_result_without_an_annotation_may_contain_asterisks_and_excluded_fields():
+    for value, stored in [(Box(content="*" * 10), {"content": "*" * 10}), (Draft(note="private"), {})]:
+        assert deliver_twice(returning(value, Any))[:2] == (stored, stored)
+
+
 class RevealedLogin(pydantic.BaseModel):
     password: pydantic.SecretStr
     token: Annotated[pydantic.SecretStr, pydantic.PlainSerializer(pydantic.SecretStr.get_secret_value)]

@@ -1,10 +1,13 @@
 """Finds the parts of a result type that pydantic masks or omits in JSON. It does not import pydantic."""
 
+import dataclasses
 import functools
 from collections.abc import Iterable, Iterator
 from typing import Annotated, Any, ClassVar, get_args, get_origin
 
 from ._typed import field_types, is_model, resolve
+
+MASK = b"**********"  # what pydantic writes for a secret
 
 
 def find_hidden(hint: Any) -> str | None:
@@ -14,6 +17,21 @@ def find_hidden(hint: Any) -> str | None:
     except TypeError:
         return _find(hint)
     return _find_cached(hint)
+
+
+def find_hidden_in_value(value: Any) -> str | None:
+    """Like `find_hidden`, for the models in a result whose annotation does not name them."""
+    if is_model(type(value)):
+        return find_hidden(type(value))
+    return next(filter(None, map(find_hidden_in_value, _members_of(value))), None)
+
+
+def _members_of(value: Any) -> Iterable[Any]:
+    if dataclasses.is_dataclass(value):
+        return [getattr(value, field.name) for field in dataclasses.fields(value)]
+    if isinstance(value, dict):
+        return value.values()
+    return value if isinstance(value, list | tuple | set | frozenset) else ()
 
 
 def _find(hint: Any) -> str | None:

@@ -11,7 +11,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from . import _typed
 from ._encoding import Json, dump_json, read_bytes
 from ._errors import Declined, ResultUnavailableError, invalid
-from ._hidden_fields import find_hidden
+from ._hidden_fields import MASK, find_hidden, find_hidden_in_value
 from ._nesting import mark_handled
 from ._txn import TxnResult, read_txn
 
@@ -22,6 +22,7 @@ _log = logging.getLogger("kvonce")
 # The prefix of a stored result that holds a Declined. The prefix is not JSON, so no JSON result can
 # be mistaken for it, and no reader can mistake it for a success.
 _DECLINED = b"kvonce-declined:"
+_NO_VALUE = "so no caller would get its value; return a type without it, or pass a serializer that stores it"
 
 
 @dataclass(frozen=True)
@@ -61,8 +62,7 @@ class Codec:
         self._type = _typed.return_type(fn) if result_type is None else result_type
         self._plain = _typed.is_plain(self._type)
         if serializer is None and (hidden := find_hidden(self._type)):
-            remedy = "return a type without it, or pass a serializer that stores it"
-            raise invalid(f"{hidden}, so no caller would get its value; {remedy}")
+            raise invalid(f"{hidden}, {_NO_VALUE}")
 
     @property
     def has_serializer(self) -> bool:
@@ -81,7 +81,10 @@ class Codec:
             return stored
         with suppress(TypeError):  # whatever the annotation, JSON keeps the form that every release reads
             return dump_json(value)
-        return dump_json(_typed.dump(value, self._type))
+        stored = dump_json(_typed.dump(value, self._type))
+        if self._plain and MASK in stored and (hidden := find_hidden_in_value(value)):
+            raise TypeError(f"{hidden}, {_NO_VALUE}")
+        return stored
 
     def decode(self, stored: bytes, *, replayed: bool) -> Any:
         """Return the result, or raise Declined."""

@@ -21,6 +21,7 @@ from .._inbox.handler import check_finished, check_function
 from .._key_check import require_identifying
 from .._nesting import Nesting
 from .._sql.session import complete
+from .._sql.write_guard import is_refused
 from .job import History, Job
 from .loop import Loop, Source, Throttle
 from .replay import Replay
@@ -271,7 +272,7 @@ class Consumer(ABC):
             check_finished(await result if self._is_async and inspect.isawaitable(result) else result)
             job.returned = True
         except GiveUp as error:
-            job.gave_up = not nesting.is_nested(error)
+            job.gave_up = not (nesting.is_nested(error) or is_refused())
             raise
         except asyncio.CancelledError as error:
             # If our own task was not cancelled, this error comes from a task that the handler

@@ -28,6 +28,7 @@ _log = logging.getLogger("kvonce")
 
 _MAX_CLOCK_SKEW = 300
 _MAX_UNKNOWN_OUTCOMES = 5
+_READMIT = "; to run it again, replay with readmit=True, or if an operator has rejected it, retry its key first"
 _PROGRESS_SECONDS = 5.0
 _SKIPPED_AS = {"CONFLICT": "conflict", "DEAD": "rejected", "UNCERTAIN": "uncertain", "STALE": "stale"}
 
@@ -172,7 +173,7 @@ class Replay:
         return ""
 
     def _explain(self, decision: Decision) -> str:
-        remedy = "; to run it again, replay with readmit=True" if decision.code == "DEAD" and not self._readmit else ""
+        remedy = _READMIT if decision.code == "DEAD" and not self._readmit else ""
         return describe_error(decision.error) + remedy
 
 

@@ -27,7 +27,8 @@ class LateDependencies:
             raise ValueError(
                 f"route {self._expected_route.path} has BackgroundTasks, which would delay its response, because "
                 f"it must wait for the yield dependencies that have no scope ({', '.join(self._names)}); "
-                'pass scope="function" to Depends, or scope="request" if they commit nothing'
+                'pass scope="function" to Depends, also for the yield dependencies that use them, or scope="request" '
+                "if they commit nothing; one that a library passes to Depends must return instead of yielding"
             )
 
     def exist(self) -> bool:

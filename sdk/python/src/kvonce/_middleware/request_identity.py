@@ -15,8 +15,6 @@ from .._inbox.message import with_length
 from .._key_check import UNSET
 from .._stored_response import Headers
 
-# Languages print these for an unset variable, so unrelated requests would share the key.
-
 _DECIDING = ("If-Match", "If-None-Match", "If-Modified-Since", "If-Unmodified-Since", "Content-Range")
 _DECIDING_METHOD = ("X-Http-Method-Override", "Destination", "Overwrite", "Depth")
 _MAX_PATH_BYTES = 1024

@@ -1,14 +1,14 @@
 """What the SQL inbox and outbox need of SQLAlchemy, without importing it."""
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from typing import Any
 
-from .commit_hooks import flush_with_hooks
+from .commit_hooks import flush_unless_hooked, hooks_see_unflushed_objects, refusing_first_listeners
 from .find_sessions import find_sessions, has_unflushed_objects, is_flushing, joined_transactions
-from .private import private_member
+from .postponed_flush import postpone_flush
 from .rollback import without_rollback
-from .write_guard import guarding_writes
+from .write_guard import guarding_writes, unguarded
 
 
 class SqlAlchemyCursor:
@@ -18,6 +18,7 @@ class SqlAlchemyCursor:
         self._owner = owner
         self._rows: list[Any] = []
         self.rowcount = -1
+        self.is_guarded = True  # whether an enclosing call's function answers for the statements
 
     def connection(self) -> Any:
         """The result is not cached, because a session sends a pending SAVEPOINT only in this call."""
@@ -31,7 +32,8 @@ class SqlAlchemyCursor:
         connection = self.connection()
         if values and connection.dialect.paramstyle == "numeric_dollar":  # asyncpg
             statement %= tuple(f"${n + 1}" for n in range(len(values)))
-        result = connection.exec_driver_sql(statement, values)
+        with nullcontext() if self.is_guarded else unguarded():
+            result = connection.exec_driver_sql(statement, values)
         self.rowcount, self._rows = result.rowcount, result.all() if result.returns_rows else []
 
     def fetchall(self) -> list[Any]:
@@ -51,23 +53,27 @@ def nested_transaction(owner: Any, sessions: list[Any], hooked_sessions: list[An
         for session in sessions:  # One that joined inside the savepoint would open another, and not release it.
             stack.enter_context(_joined(session, connection))
         for session in sessions:  # Their earlier objects must not be rolled back with the savepoint.
-            flush_with_hooks(session)
+            flush_unless_hooked(session)
         # A failed flush ends a session's savepoint, but the connection stays usable.
         if owner is connection or hooked_sessions:
             stack.enter_context(connection.begin_nested())
         if owner is connection:
             stack.enter_context(_discarding_new_sessions_on_error(connection, sessions))
-        for session in sessions:
-            if session not in hooked_sessions:
-                stack.enter_context(_savepoint(session))
-                session.connection(bind_arguments={"bind": connection})  # sends the SAVEPOINT
+        other_sessions = [session for session in sessions if session not in hooked_sessions]
+        for session in other_sessions:
+            stack.enter_context(_savepoint(session))
+            session.connection(bind_arguments={"bind": connection})  # sends the SAVEPOINT
         stack.enter_context(guarding_writes(owner, connection, sessions))
+        stack.enter_context(refusing_first_listeners(other_sessions))
         yield
-        if hooked_sessions and owner is not connection and sessions[0].bind is not connection:
-            return  # The caller commits through this session, so that commit's hooks get the objects.
+        if owner is not connection and hooks_see_unflushed_objects(sessions[0]):
+            # The caller's commit flushes the session after its hooks, and so does the release of its own savepoint.
+            transaction = connection.get_transaction() if hooked_sessions else connection.get_nested_transaction()
+            postpone_flush(sessions[0], transaction)
+            return
         for session in sessions:  # An error must reach every session before any releases its savepoint.
             with without_rollback([connection, *sessions]):  # The flush runs the application's listeners.
-                flush_with_hooks(session)
+                flush_unless_hooked(session)
 
 
 @contextmanager
@@ -102,9 +108,17 @@ def flush(owner: Any) -> None:
             session.flush()
 
 
-def is_in_block(owner: Any) -> bool:
-    """Report whether a `with` block, such as that of begin(), controls the owner's transaction."""
-    return bool(private_member("SQLAlchemy", owner, "_trans_context_manager"))
+@contextmanager
+def restoring_database(connection: Any) -> Iterator[None]:
+    """Undo a failed block's USE on MySQL, while its session still has the connection."""
+    name = connection.exec_driver_sql("SELECT DATABASE()").scalar()
+    try:
+        yield
+    except Exception:
+        with suppress(Exception):  # The block's own error is the useful one.
+            if name and connection.exec_driver_sql("SELECT DATABASE()").scalar() != name:
+                connection.exec_driver_sql(f"USE {connection.dialect.identifier_preparer.quote_identifier(name)}")
+        raise
 
 
 def has_begun(owner: Any) -> bool:

@@ -6,9 +6,9 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
-from .alchemy import is_in_block
-from .commit_hooks import prepare_deferred_commit
+from .commit_hooks import check_deferred_commit
 from .deferred_close import DeferredClose
+from .find_sessions import is_in_block
 from .write_guard import report_deferred_commit
 
 UNDONE_COMMIT = (
@@ -75,7 +75,7 @@ def _can_defer(owner: Any) -> bool:
 def _flush(owner: Any, on_commit: Callable[[Any], None]) -> None:
     """Give a session what a commit would, except for the commit itself."""
     if hasattr(owner, "expire_all"):
-        prepare_deferred_commit(owner)
+        check_deferred_commit(owner)
         owner.flush()
         if owner.expire_on_commit:
             owner.expire_all()

@@ -28,6 +28,11 @@ def is_flushing(session: Any) -> bool:
     return bool(private_member("SQLAlchemy", session, "_flushing"))
 
 
+def is_in_block(owner: Any) -> bool:
+    """Report whether a `with` block, such as that of begin(), controls the owner's transaction."""
+    return bool(private_member("SQLAlchemy", owner, "_trans_context_manager"))
+
+
 def has_unflushed_objects(owner: Any) -> bool:
     return any(getattr(owner, name, None) for name in ("new", "dirty", "deleted"))
 

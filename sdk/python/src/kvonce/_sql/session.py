@@ -21,10 +21,10 @@ from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from .._errors import HandlerError, InvalidArgumentError, KvonceError, OutcomeUnknownError, UnavailableError, invalid
-from .alchemy import SqlAlchemyCursor, flush, has_begun, has_work, is_in_block, nested_transaction
+from .alchemy import SqlAlchemyCursor, flush, has_begun, has_work, nested_transaction, restoring_database
 from .commit_hooks import abandoning_on_failure, awaits_real_commit
 from .deferred_commit import UNDONE_COMMIT, committing_afterwards
-from .find_sessions import find_sessions, has_unflushed_objects
+from .find_sessions import find_sessions, has_unflushed_objects, is_in_block
 from .private import private_member
 from .rollback import without_rollback
 from .watcher import calls
@@ -228,6 +228,8 @@ class Session:
         with committing_afterwards(committers, closable, partial(warn, UNDONE_COMMIT)), ExitStack() as stack:
             for session in hooked_sessions:
                 stack.enter_context(abandoning_on_failure(session, has_earlier_work, lambda: self._has_run_function))
+            if hooked_sessions and self._dialect == "mysql":  # Abandoning a session returns its connection to the pool.
+                stack.enter_context(restoring_database(connection))
             try:
                 with nested_transaction(self._connection, sessions, hooked_sessions, connection):
                     yield
@@ -239,6 +241,8 @@ class Session:
                 if closable and _MISSING_SAVEPOINT.match(describe(error)):  # One closed, and undid its own savepoint.
                     raise ended(error) from error
                 raise
+            finally:
+                self._cursor.is_guarded = False  # What follows, such as confirming a duplicate, is safe to repeat.
 
     @asynccontextmanager
     async def _transaction(self) -> AsyncIterator[None]:

@@ -8,21 +8,23 @@ would slow every statement in the process by 20% or more.
 import importlib
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
 
 from .._errors import HandlerError
+from .find_sessions import joined_transactions
 from .lost_write import LostWrites
 from .write_statement import is_write
 
 _SECOND_SESSION = (
-    "the function tried to write through another session or connection of the same engine, which commits "
-    "separately, so a redelivery would repeat the write; write through the function's argument, or pass a "
-    'Connection and create the sessions with bind=connection and join_transaction_mode="create_savepoint"; '
-    "for a write that must commit separately, use a second engine (docs/sql/python.md#sqlalchemy)"
+    "the function, or a task that it started, tried to write through another session or connection of the same "
+    "engine, which commits separately, so a redelivery would repeat or lose the write; write through the function's "
+    "argument, or pass a Connection and create the sessions with bind=connection and "
+    'join_transaction_mode="create_savepoint"; for a write that must commit separately, use a second engine '
+    "(docs/sql/python.md#sqlalchemy)"
 )
 
 
@@ -30,8 +32,9 @@ _SECOND_SESSION = (
 class _Call:
     connection: Any
     lost_writes: LostWrites
-    refusal: str | None = None  # why the call must fail, even if its function catches the error
+    refusal: HandlerError | None = None  # why the call must fail, even if its function catches the error
     is_running: bool = True  # A task that the function starts inherits this object, and can outlast the call.
+    added: list[Any] = field(default_factory=list)  # the states of the objects that the function added to a session
 
 
 _calls: ContextVar[tuple[_Call, ...]] = ContextVar("kvonce_sqlalchemy_calls", default=())  # innermost first
@@ -55,22 +58,39 @@ def guarding_writes(owner: Any, connection: Any, earlier_sessions: list[Any]) ->
     with _running(call):
         try:
             yield
-        except Exception as error:
-            if call.refusal:  # The function may have replaced the error with one that lacks the remedy.
-                raise _refused(call.refusal) from error
-            raise
-    if call.refusal:
-        raise _refused(call.refusal)
+        except Exception:
+            if call.refusal is None:
+                raise
+    if call.refusal is not None:  # The function's own error may lack the remedy, or be a verdict such as GiveUp.
+        raise call.refusal
+    if any(_awaits_separate_flush(state, connection) for state in call.added):
+        raise _refused(_SECOND_SESSION)
     call.lost_writes.check()
     if outer := _call_on(connection):  # A session of the outer function can still undo this whole call.
         outer.lost_writes.record_write_of(None if owner is connection else earlier_sessions[0])
 
 
+@contextmanager
+def unguarded() -> Iterator[None]:
+    token = _calls.set(())
+    try:
+        yield
+    finally:
+        _calls.reset(token)
+
+
 def refuse(reason: str) -> HandlerError:
     """Make the innermost running call fail, and return the error to raise in its function."""
+    error = _refused(reason)
     if call := next(_running_calls(), None):
-        call.refusal = reason
-    return _refused(reason)
+        call.refusal = error
+    return error
+
+
+def is_refused() -> bool:
+    """Report whether the innermost running call will fail, whatever its function does."""
+    call = next(_running_calls(), None)
+    return call is not None and call.refusal is not None
 
 
 def report_deferred_commit(owner: Any) -> None:
@@ -109,7 +129,9 @@ def _register_listeners() -> None:
     listen(dialect_class, "do_execute", _before_execute)
     listen(dialect_class, "do_executemany", _before_execute)
     listen(dialect_class, "do_execute_no_params", _before_execute_without_parameters)
-    listen(importlib.import_module("sqlalchemy.orm").Session, "after_begin", _after_begin)
+    session_class = importlib.import_module("sqlalchemy.orm").Session
+    listen(session_class, "after_begin", _after_begin)
+    listen(session_class, "transient_to_pending", _after_add, raw=True)
 
 
 def _before_execute(_cursor: object, statement: str, _parameters: object, context: Any) -> None:
@@ -127,6 +149,23 @@ def _after_begin(session: Any, transaction: Any, connection: Any) -> None:
         call.lost_writes.record_begin(session, transaction)
 
 
+def _after_add(_session: object, state: Any) -> None:
+    if _calls.get():
+        for call in _running_calls():
+            call.added.append(state)
+
+
+def _awaits_separate_flush(state: Any, connection: Any) -> bool:
+    """Report whether the object would be inserted later, on another connection of the same engine."""
+    session = state.session
+    if not state.pending or session is None or connection in joined_transactions(session):
+        return False
+    with suppress(importlib.import_module("sqlalchemy.exc").UnboundExecutionError):
+        bind = session.get_bind(state.mapper)
+        return bind is not connection and bind.engine.pool is connection.engine.pool
+    return False
+
+
 def _check_statement(connection: Any, statement: str) -> None:
     # Engine.execution_options returns another engine with the same pool.
     call = next((call for call in _running_calls() if call.connection.engine.pool is connection.engine.pool), None)
@@ -137,5 +176,5 @@ def _check_statement(connection: Any, statement: str) -> None:
         if call.lost_writes.has_open_savepoint() and is_write(statement, connection.dialect.name):
             call.lost_writes.record_write()
     elif is_write(statement, connection.dialect.name):
-        call.refusal = _SECOND_SESSION
-        raise _refused(_SECOND_SESSION)
+        call.refusal = _refused(_SECOND_SESSION)
+        raise call.refusal

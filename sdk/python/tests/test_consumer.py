@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import kvonce
 import pytest
 from kvonce._consumer.loop import Delivery, Lane, Loop
+from kvonce._consumer.replay import Replay
 from support import Nodes, problem
 
 
@@ -85,3 +86,9 @@ def test_the_key_function_can_ask_for_a_retry() -> None:
     with Nodes().client() as client:
         consumer = kvonce.ClusterConsumer(client, "c", key=key, handler=max, rerunnable=True, max_attempts=1)
         assert [consumer.attempt(kvonce.BrokerMessage(b"a")).status for _ in range(2)] == ["waiting"] * 2
+
+
+def test_a_replay_does_not_promise_that_readmit_overrules_an_operator() -> None:
+    dead = kvonce.KvonceError("rejected", "DEAD", "not_applied", action="dead_letter")
+    replay = Replay(SimpleNamespace(), readmit=False, unlabeled=False)
+    assert "an operator has rejected it, retry its key first" in replay._explain(kvonce.Decision("dead_letter", dead))

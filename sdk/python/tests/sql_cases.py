@@ -996,6 +996,7 @@ def test_the_django_command_deletes_expired_keys():
     with transaction.atomic():
         kvonce.SqlInbox("postgres", "stripe").once(connection, "to expire", lambda _: None)
         execute(connection, "UPDATE kvonce_inbox_messages SET expires_at = 0 WHERE message_key = 'to expire'")
+    call_command("clean_inbox")  # The sample's retention is a raise, so this call only extends the key.
     call_command("clean_inbox")
     assert execute(connection, "SELECT 1 FROM kvonce_inbox_messages WHERE message_key = 'to expire'") == []
 

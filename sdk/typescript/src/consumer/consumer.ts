@@ -233,7 +233,7 @@ export function toName(kind: string, key: Key, message: BrokerMessage): Buffer {
   if (bytes.length < 1 || bytes.length > MAX_KEY_BYTES) {
     throw invalid(`its ${kind} has ${bytes.length} bytes, but must have 1 to ${MAX_KEY_BYTES}`);
   }
-  return requireIdentifying(kind, bytes, { body: message.body, headers: message.properties?.headers });
+  return requireIdentifying(kind, bytes, { body: message.body, headers: message.properties.headers });
 }
 
 /** Returns the fingerprint that both stores derive from these options of `once`. */

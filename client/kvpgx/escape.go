@@ -94,9 +94,14 @@ func (tx *unjoinedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 // beginUnjoined guards the transaction even outside a handler, because its statements can still have a
 // handler's context.
 func (p *Pool) beginUnjoined(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
-	tx, err := p.pool.BeginTx(ctx, options)
+	session := sqljoin.NewSession(ctx, p.db)
+	var tx pgx.Tx
+	err := session.LimitWait(ctx, func(ctx context.Context) (err error) {
+		tx, err = p.pool.BeginTx(ctx, options) // In pgx, the end of ctx does not roll back.
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	return newUnjoinedTx(sqljoin.NewSession(ctx, p.db), tx), nil
+	return newUnjoinedTx(session, tx), nil
 }

@@ -136,7 +136,7 @@ func (s session) claim(r *record) error {
 	case state == stateDiscarded && !bytes.Equal(recorded, fingerprint):
 		return s.reclaim(r, token)
 	case state == stateDiscarded:
-		found = failure(codeDead, "an operator has discarded the message; retry it, or send one with another fingerprint")
+		found = failure(codeDead, "an operator has discarded the message; a correction needs another fingerprint")
 	case !sameMessage(recorded, fingerprint):
 		found = failure(codeConflict, "a different message has the same key")
 	case state == stateReleased:

@@ -81,6 +81,18 @@ func TestIgnoredWriteInATransactionOfThePgxPoolFails(t *testing.T) {
 	})
 }
 
+func TestIgnoredJoinedTransactionInPgxAdaptFails(t *testing.T) {
+	onNativeJoin(t, func(t *testing.T, j *joinedBank) {
+		handler := kvpgx.Adapt(func(ctx context.Context, _ pgx.Tx, _ consume.Message) ([]byte, error) {
+			_, _ = j.begin(ctx, sql.LevelDefault)
+			return nil, nil
+		})
+		_, err := j.keys.Inbox.Process(t.Context(), payment(0), handler)
+		require.ErrorContains(t, err, "omit Adapt")
+		require.Zero(t, j.rows("messages"))
+	})
+}
+
 func TestIgnoredJoinedWriteInPgxAdaptFails(t *testing.T) {
 	onNativeJoin(t, func(t *testing.T, j *joinedBank) {
 		handler := kvpgx.Adapt(func(ctx context.Context, _ pgx.Tx, _ consume.Message) ([]byte, error) {

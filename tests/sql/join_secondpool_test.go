@@ -7,11 +7,14 @@ import (
 	"database/sql/driver"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -19,6 +22,7 @@ import (
 	"github.com/kvonce/kvonce/client/sqlidempotent"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
+	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
 const remedyForSecondPool = "pass that *sql.DB to both"
@@ -131,7 +135,7 @@ func TestSecondJoinedPoolIsComparedWithTheInboxsCurrentSession(t *testing.T) {
 		second := repositoryOfSQL(b.closing(sqlidempotent.Join(b.closing(stdlib.OpenDB(*settings.ConnConfig)))))
 		inbox := b.openOn(pool)
 		b.exec("CREATE SCHEMA " + b.Name + "_later") // It becomes the current schema, and has no tables.
-		b.await("the refusal", func() bool { // On a slow machine, the first write may not wait for the verdict.
+		b.await("the refusal", func() bool {         // On a slow machine, the first write may not wait for the verdict.
 			m := consume.Message{Key: rand.Text()}
 			_, err := inbox.Process(t.Context(), m, withRepositories(func(ctx context.Context) error { return second.credit(ctx, 0) }))
 			return err != nil && strings.Contains(err.Error(), remedyForSecondPool)
@@ -152,6 +156,36 @@ func TestSecondJoinedPoolIsRecognizedUnderATenantsRole(t *testing.T) {
 			return repositoryOfSQL(tx).credit(ctx, 0)
 		}))
 		require.ErrorContains(t, err, remedyForSecondPool)
+	})
+}
+
+// Under a backlog, the handlers hold every connection, so the wrong wiring cannot even be examined.
+func TestWrongWiringOnAFullPoolFailsInsteadOfHanging(t *testing.T) {
+	slow.Test(t)
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		begin := func(ctx context.Context, r *repository) error {
+			_, err := r.begin(ctx, sql.LevelDefault)
+			return err
+		}
+		write := func(ctx context.Context, r *repository) error { return r.credit(ctx, 0) }
+		var handlers sync.WaitGroup
+		for i, use := range []func(context.Context, *repository) error{begin, write, begin, write} {
+			pool, err := pgxpool.NewWithConfig(t.Context(), b.poolConfig("pool_max_conns=1"))
+			require.NoError(t, err)
+			t.Cleanup(pool.Close)
+			inbox, second := b.openOn(b.closing(stdlib.OpenDBFromPool(pool))), b.closing(stdlib.OpenDBFromPool(pool))
+			joined := repositoryOfPgx(kvpgx.Join(pool, second))
+			if i >= 2 {
+				joined = repositoryOfSQL(b.closing(sqlidempotent.Join(second)))
+			}
+			handlers.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				_, err := inbox.Process(ctx, payment(i), withRepositories(func(ctx context.Context) error { return use(ctx, joined) }))
+				assert.ErrorContains(t, err, "to both sqlinbox.Open and Join")
+			})
+		}
+		handlers.Wait()
 	})
 }
 

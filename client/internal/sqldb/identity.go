@@ -104,6 +104,12 @@ func (d DB) SharesDatabase(ctx context.Context, pool *sql.DB, session RowQuery) 
 	return c.same.Load(), nil
 }
 
+// HasOtherDatabase reports whether [DB.SharesDatabase] has returned false for pool.
+func (d DB) HasOtherDatabase(pool *sql.DB) bool {
+	entry, known := d.identities.comparisons.Load(weak.Make(pool))
+	return known && !entry.(*comparison).same.Load()
+}
+
 // identityInAnyDialect starts with PostgreSQL, whose transaction a query in another dialect would abort.
 func (d DB) identityInAnyDialect(ctx context.Context, session RowQuery) (identity, error) {
 	var failure error

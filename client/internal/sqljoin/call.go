@@ -66,6 +66,12 @@ func (c *Call) enter(next phase) {
 	c.phase = next
 }
 
+func (c *Call) isRunning() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.phase == running
+}
+
 // admit reports whether a statement in session may run whatever it does. It learns the caller's
 // transaction from the statements that precede the handler.
 func (c *Call) admit(session *Session) bool {

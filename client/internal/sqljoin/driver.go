@@ -230,10 +230,11 @@ func (c *conn) begin(ctx, lifetime context.Context, options driver.TxOptions) er
 	}); joined {
 		return err
 	}
-	return c.onPool(ctx, func() (err error) {
+	beginOnPool := func() (err error) {
 		c.tx, err = c.real.BeginTx(lifetime, &sql.TxOptions{Isolation: level, ReadOnly: options.ReadOnly})
 		return err
-	})
+	}
+	return c.unjoined.LimitWait(ctx, func(ctx context.Context) error { return c.onPool(ctx, beginOnPool) })
 }
 
 func (c *conn) Commit() error {

@@ -73,7 +73,11 @@ func (s *Session) reasonToRefuse(ctx context.Context, db sqldb.DB, query sqldb.R
 		reason = writeInForeignSession
 	}
 	if s.pool != db.Pool {
-		shared, err := db.SharesDatabase(ctx, s.pool, query)
+		var shared bool
+		err := s.LimitWait(ctx, func(ctx context.Context) (err error) {
+			shared, err = db.SharesDatabase(ctx, s.pool, query)
+			return err
+		})
 		if err != nil {
 			return "", fmt.Errorf("checking whether a joined pool has the database of the handler's inbox: %w", err)
 		}

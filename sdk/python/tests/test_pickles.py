@@ -22,7 +22,8 @@ from kvonce.asgi import Problem
 from pickled_objects import connect, objects
 
 PICKLES = Path(__file__).parent / "pickles"
-MAY_DIFFER = {"Throttle._due", "Database._idle", "Database._consumer"}  # times, process IDs and a name for the log
+# Times, process IDs, a name for the log, and a flag that the first message sets.
+MAY_DIFFER = {"Throttle._due", "Database._idle", "Database._consumer", "SqlInbox._knows_retention"}
 
 
 def errors() -> list[object]:

@@ -307,7 +307,7 @@ export class SqlInbox {
       throw errorFor(text, { code: "DEAD", ...rejected });
     }
     if (state === "discarded") {
-      const text = "an operator has discarded the message; retry it, or send one with another fingerprint";
+      const text = "an operator has discarded the message; a correction needs another fingerprint";
       throw errorFor(text, { code: "DEAD", ...rejected });
     }
     const text = "a function committed before it finished, so the message may be partly applied";

@@ -285,7 +285,7 @@ class SqlInbox(SqlTables):
             await self._reclaim(session, record, token)
             return
         if state == b"discarded":
-            text = "an operator has discarded the message; retry it, or send one with another fingerprint"
+            text = "an operator has discarded the message; a correction needs another fingerprint"
             raise _RejectedError(KvonceError(text, "DEAD", "not_applied", action="dead_letter"))
         if fingerprint and fingerprint != record.fingerprint:  # An imported key has none.
             text = "a different message has the same key"

@@ -187,7 +187,7 @@ final class SqlAttempt {
             case "dead" ->
                 throw rejected("DEAD", "the message was rejected permanently: " + new String(row.result, UTF_8));
             case "discarded" -> throw rejected("DEAD",
-                    "an operator has discarded the message; retry it, or send one with another fingerprint");
+                    "an operator has discarded the message; a correction needs another fingerprint");
             default -> throw KvonceException.unknown(
                     "UNCERTAIN", "a handler committed before it finished, so the message may be partly applied", null);
         };

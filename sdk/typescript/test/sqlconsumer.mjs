@@ -203,6 +203,16 @@ test("a commit that PostgreSQL turns into a rollback is a failure", async () => 
   assert.deepEqual([status, await count()], ["failed", 0]);
 });
 
+test("a failed handler's session locks do not reach the next message", async (t) => {
+  const { consumer } = await setUp();
+  const single = new pg.Pool({ max: 1 });
+  t.after(() => single.end());
+  const lockAndFail = (run) => run("SELECT pg_advisory_lock(42)").then(() => assert.fail("undone"));
+  assert.equal((await consumer(lockAndFail, {}, single).attempt(message())).status, "failed");
+  const { rows } = await single.query("SELECT pg_advisory_unlock(42) AS held");
+  assert.deepEqual(rows, [{ held: false }]);
+});
+
 test("a function's own retry can find a duplicate", async () => {
   const { consumer, count } = await setUp("knex");
   const failCommit = (work) => builder.transaction((tx) => work(tx).then(() => assert.fail("serialization failure")));

@@ -20,7 +20,8 @@ export class Database<C> {
     db: SqlPool | Transact<C>,
     private readonly log: Throttle,
   ) {
-    if (isPool(db)) this.#transactions = new PoolTransactions(db, this.#warnOfUndoneCommit.bind(this));
+    const poolOptions = { closeAfterError: true, onUndoneCommit: this.#warnOfUndoneCommit.bind(this) };
+    if (isPool(db)) this.#transactions = new PoolTransactions(db, poolOptions);
     else if (isTransact(db)) this.#transactions = new LibraryTransactions(db);
     else throw notTransact();
   }

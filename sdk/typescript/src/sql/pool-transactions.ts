@@ -22,13 +22,19 @@ export function isPool(db: unknown): db is SqlPool {
   return typeof db === "object" && db !== null && "totalCount" in db;
 }
 
+export interface PoolOptions {
+  /** Closes a connection after any error, so that a failed handler leaves no session lock behind. */
+  closeAfterError?: boolean;
+  /** Is called if a transaction fails after its work has sent COMMIT, which is deferred. */
+  onUndoneCommit?: () => void;
+}
+
 export class PoolTransactions<C> implements Transactions<C> {
   readonly #origin: Origin;
 
-  /** `onUndoneCommit` is called if a transaction fails after its work has sent COMMIT, which is deferred. */
   constructor(
     private readonly pool: SqlPool,
-    private readonly onUndoneCommit?: () => void,
+    private readonly options: PoolOptions = {},
   ) {
     this.#origin = { database: pool, remedy: STRAY_WRITE_REMEDY };
     survive(pool);
@@ -43,14 +49,14 @@ export class PoolTransactions<C> implements Transactions<C> {
       return work({ transaction: lent as C, client: lent, ...ALWAYS_CONFIRMED });
     };
     try {
-      return await withConnection(this.pool, signal, async (client) => {
+      return await withConnection(this.pool, this.options, signal, async (client) => {
         await begin(client);
         const result = await lend(client, onDeferredCommit, runWork);
         await commit(client);
         return result;
       });
     } catch (error) {
-      if (progress.hasDeferredCommit) this.onUndoneCommit?.();
+      if (progress.hasDeferredCommit) this.options.onUndoneCommit?.();
       throw error;
     }
   }
@@ -59,6 +65,7 @@ export class PoolTransactions<C> implements Transactions<C> {
 /** After an error, this rolls back, and closes the connection unless it is known to be usable. */
 async function withConnection<T>(
   pool: SqlPool,
+  { closeAfterError }: PoolOptions,
   signal: AbortSignal | undefined,
   use: (client: SqlClient) => Promise<T>,
 ): Promise<T> {
@@ -75,7 +82,7 @@ async function withConnection<T>(
     release(false);
     return result;
   } catch (error) {
-    const isUsable = await settleWithin(rollBack(client), ROLLBACK_MS);
+    const isUsable = !closeAfterError && (await settleWithin(rollBack(client), ROLLBACK_MS));
     release(!isUsable);
     throw error;
   } finally {

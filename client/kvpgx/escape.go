@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/client/internal/sqljoin"
 )
 
-// unjoined runs statements on the pool itself, or in one of its transactions. It refuses a handler's
+// unjoined runs statements on the pool itself, or in one of its transactions. It rejects a handler's
 // write that would commit there without the handler's key.
 type unjoined struct {
 	session *sqljoin.Session

@@ -36,7 +36,7 @@ func Join(pool *pgxpool.Pool, db *sql.DB) *Pool {
 
 func (p *Pool) within(ctx context.Context, f func(*sqljoin.Scope) error) (joined bool, err error) {
 	return sqljoin.Within(ctx, p.db, func(s *sqljoin.Scope) error {
-		if !p.verified.Load() && !s.IsReserved() { // If it is, the refusal depends on the statements of f.
+		if !p.verified.Load() && !s.IsReserved() { // If it is, the rejection depends on the statements of f.
 			if err := (statements{s}).run(ctx, p.verify); err != nil {
 				return err
 			}

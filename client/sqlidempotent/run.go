@@ -16,7 +16,7 @@ import (
 	"github.com/kvonce/kvonce/internal/state/downstream"
 )
 
-var refusedStatement = httponce.Internal("one of the handler's statements was refused" + soRolledBack)
+var rejectedStatement = httponce.Internal("one of the handler's statements was rejected" + soRolledBack)
 
 // run is one request's passage through a mounting.
 type run struct {
@@ -102,8 +102,8 @@ func (r *run) handle(ctx context.Context, enter enterFunc, m consume.Message) ([
 	default:
 		r.scope.Abandon(r.returned)
 	}
-	if refusal := r.scope.Refusal(); refusal != nil { // The handler's own response may hide the remedy.
-		r.request.Warn("rolling back: %v", refusal)
+	if rejection := r.scope.Rejection(); rejection != nil { // The handler's own response may hide the remedy.
+		r.request.Warn("rolling back: %v", rejection)
 	}
 	return nil, err
 }
@@ -140,7 +140,7 @@ func (r *run) leave() error {
 	case errors.Is(err, sqljoin.ErrLostWrite):
 		return r.rollBack(lostWrite, "%v", err)
 	case err != nil:
-		return r.rollBack(refusedStatement, "%v", err)
+		return r.rollBack(rejectedStatement, "%v", err)
 	}
 	if undone {
 		r.request.Warn("rolled back a transaction that was still open when the handler returned; commit it " +

@@ -27,8 +27,8 @@ import (
 
 const remedyForSecondPool = "pass that *sql.DB to both"
 
-// requireRefusal runs f in each kind of handler of an inbox on pool, and ignores the error of f.
-func (b *bank) requireRefusal(pool *sql.DB, remedy string, f func(context.Context) error) {
+// requireRejection runs f in each kind of handler of an inbox on pool, and ignores the error of f.
+func (b *bank) requireRejection(pool *sql.DB, remedy string, f func(context.Context) error) {
 	b.t.Helper()
 	var logs lockedbuffer.Buffer
 	inbox, handler := b.openOn(pool, logTo(&logs), noFailures), withRepositories(ignoringError(f))
@@ -61,7 +61,7 @@ func TestWriteThroughASecondJoinedPoolFails(t *testing.T) {
 			_, err = second.once(inbox, payment(0), withRepositories(ignoringError(write)))
 			require.ErrorContains(t, err, remedyForSecondPool, name)
 		}
-		second.requireRefusal(pool, remedyForSecondPool, writesOf(second)["statement"])
+		second.requireRejection(pool, remedyForSecondPool, writesOf(second)["statement"])
 	}
 	onEach(t, allDialects, func(t *testing.T, b *bank) { test(t, b.impatiently().join(false)) })
 	t.Run("pgx", func(t *testing.T) { onNativeJoin(t, test) })
@@ -135,7 +135,7 @@ func TestSecondJoinedPoolIsComparedWithTheInboxsCurrentSession(t *testing.T) {
 		second := repositoryOfSQL(b.closing(sqlidempotent.Join(b.closing(stdlib.OpenDB(*settings.ConnConfig)))))
 		inbox := b.openOn(pool)
 		b.exec("CREATE SCHEMA " + b.Name + "_later") // It becomes the current schema, and has no tables.
-		b.await("the refusal", func() bool {         // On a slow machine, the first write may not wait for the verdict.
+		b.await("the rejection", func() bool {       // On a slow machine, the first write may not wait for the verdict.
 			m := consume.Message{Key: rand.Text()}
 			_, err := inbox.Process(t.Context(), m, withRepositories(func(ctx context.Context) error { return second.credit(ctx, 0) }))
 			return err != nil && strings.Contains(err.Error(), remedyForSecondPool)

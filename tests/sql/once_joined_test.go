@@ -96,7 +96,7 @@ func TestOnceFailsIfItsHandlerWritesThroughAJoinedPool(t *testing.T) {
 }
 
 // Otherwise a wiring mistake would dead-letter every message, or wait forever.
-func TestRefusedWriteIsAnOrdinaryFailureWhateverTheHandlerReturns(t *testing.T) {
+func TestRejectedWriteIsAnOrdinaryFailureWhateverTheHandlerReturns(t *testing.T) {
 	onEachImpatientJoin(t, func(t *testing.T, j *joinedBank) {
 		givingUp := func(ctx context.Context) error { return consume.GiveUp(writesOf(j)["statement"](ctx)) }
 		_, err := j.once(j.keys.Inbox, payment(0), withRepositories(givingUp))
@@ -105,7 +105,7 @@ func TestRefusedWriteIsAnOrdinaryFailureWhateverTheHandlerReturns(t *testing.T) 
 	})
 }
 
-func TestOnceRefusesAJoinedWriteWithoutASecondConnection(t *testing.T) {
+func TestOnceRejectsAJoinedWriteWithoutASecondConnection(t *testing.T) {
 	onEachJoin(t, allDialects, func(t *testing.T, j *joinedBank) {
 		tx, err := j.pool.Begin()
 		require.NoError(t, err)

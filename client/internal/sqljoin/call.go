@@ -10,16 +10,16 @@ import (
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
-// Call is one call of a handler. It remembers a refused statement, so that the attempt fails even if
+// Call is one call of a handler. It remembers a rejected statement, so that the attempt fails even if
 // the handler ignores that statement's error.
 type Call struct {
 	db        sqldb.DB
 	enclosing *Call
 
-	mu      sync.Mutex
-	phase   phase
-	own     *Session // the transaction of Once, if its caller began it on a joined pool
-	refusal error
+	mu        sync.Mutex
+	phase     phase
+	own       *Session // the transaction of Once, if its caller began it on a joined pool
+	rejection error
 }
 
 type phase int
@@ -83,33 +83,33 @@ func (c *Call) admit(session *Session) bool {
 	return c.phase != running || c.own == session
 }
 
-// refuse fails the attempt, and returns the error for the statement.
-func (c *Call) refuse(reason string) error {
+// reject fails the attempt, and returns the error for the statement.
+func (c *Call) reject(reason string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	refusal := Failure(nil, "%s", reason)
-	if c.refusal == nil {
-		c.refusal = refusal
+	rejection := Failure(nil, "%s", reason)
+	if c.rejection == nil {
+		c.rejection = rejection
 	}
-	return refusal
+	return rejection
 }
 
-// Refusal returns the error of the first statement that was refused, or nil.
-func (c *Call) Refusal() error {
+// Rejection returns the error of the first statement that was rejected, or nil.
+func (c *Call) Rejection() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.refusal
+	return c.rejection
 }
 
 // explain returns the attempt's error for the handler's, which may be nil or hide the remedy. It drops
 // a verdict such as GiveUp, because the program is at fault and not the message.
 func (c *Call) explain(err error) error {
-	switch refusal := c.Refusal(); {
-	case refusal == nil:
+	switch rejection := c.Rejection(); {
+	case rejection == nil:
 		return err
-	case err == nil || errors.Is(err, refusal):
-		return refusal
+	case err == nil || errors.Is(err, rejection):
+		return rejection
 	default:
-		return fmt.Errorf("%w; the handler then returned: %v", refusal, err)
+		return fmt.Errorf("%w; the handler then returned: %v", rejection, err)
 	}
 }

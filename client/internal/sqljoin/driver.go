@@ -143,7 +143,7 @@ func (c *conn) checkNoHandler(ctx context.Context, text []string) error {
 	case s.hasLeft():
 		return s.awaitCommit(ctx)
 	}
-	return s.reject(writeInForeignSession, text)
+	return s.rejectStatements(writeInForeignSession, text)
 }
 
 // onPool calls f with c.real set. The pool itself would end its retries with a new connection, which

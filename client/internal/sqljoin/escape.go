@@ -9,7 +9,7 @@ import (
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
-// The reasons to refuse a handler's statement.
+// The reasons to reject a handler's statement.
 const (
 	writeInOnce = "a handler of Once cannot write through a joined pool, because the write would commit without " +
 		"the key and could repeat; use the handler's transaction, call Process instead of both BeginTx and Once, " +
@@ -38,36 +38,36 @@ func NewSession(ctx context.Context, pool *sql.DB) *Session {
 	return &Session{pool: pool, begunIn: callOf(ctx)}
 }
 
-// CheckEscape precedes statements in the session, and refuses a running handler's write to its inbox's
+// CheckEscape precedes statements in the session, and rejects a running handler's write to its inbox's
 // database. It calls query only if it must find out which database the session has.
 func (s *Session) CheckEscape(ctx context.Context, query sqldb.RowQuery, text ...string) error {
 	innermost := callOf(ctx)
 	if innermost == nil {
 		innermost = s.begunIn
 	}
-	var refusal error
+	var rejection error
 	for c := innermost; c != nil; c = c.enclosing {
-		if c.admit(s) || !isRefusable(c.db.Dialect, text) {
+		if c.admit(s) || !isRejectable(c.db.Dialect, text) {
 			continue
 		}
-		reason, err := s.reasonToRefuse(ctx, c.db, query, text)
+		reason, err := s.reasonToReject(ctx, c.db, query, text)
 		if err != nil {
 			return err
 		}
 		if reason != "" {
-			refusal = cmp.Or(refusal, c.refuse(reason))
+			rejection = cmp.Or(rejection, c.reject(reason))
 		}
 	}
-	return refusal
+	return rejection
 }
 
-// isRefusable reports whether a handler's statements write, or take a session lock.
-func isRefusable(dialect string, text []string) bool {
+// isRejectable reports whether a handler's statements write, or take a session lock.
+func isRejectable(dialect string, text []string) bool {
 	return evidentlyWrites(dialect, text) || takesSessionLock(dialect, text)
 }
 
-// reasonToRefuse returns "" for a write to another database than db.
-func (s *Session) reasonToRefuse(ctx context.Context, db sqldb.DB, query sqldb.RowQuery, text []string) (string, error) {
+// reasonToReject returns "" for a write to another database than db.
+func (s *Session) reasonToReject(ctx context.Context, db sqldb.DB, query sqldb.RowQuery, text []string) (string, error) {
 	reason := writeInOnce
 	if find(ctx, s.pool) != nil { // The statement would have joined, but its transaction had not.
 		reason = writeInForeignSession
@@ -92,10 +92,10 @@ func (s *Session) reasonToRefuse(ctx context.Context, db sqldb.DB, query sqldb.R
 	return reason, nil
 }
 
-// reject returns the error for statements that cannot run in s. A write also fails the attempt.
-func (s *Scope) reject(reason string, text []string) error {
-	if isRefusable(s.db.Dialect, text) {
-		return s.call.refuse(reason)
+// rejectStatements returns the error for statements that cannot run in s. A write also fails the attempt.
+func (s *Scope) rejectStatements(reason string, text []string) error {
+	if isRejectable(s.db.Dialect, text) {
+		return s.call.reject(reason)
 	}
 	return Failure(nil, "%s", reason)
 }

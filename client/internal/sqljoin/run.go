@@ -33,7 +33,7 @@ func (s *Scope) Run(ctx context.Context, f Action, text ...string) error {
 func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string) error {
 	switch err := s.takeIsolatedTurn(ctx, in, text); {
 	case err == errReserved:
-		return s.reject(statementInAdapt, text)
+		return s.rejectStatements(statementInAdapt, text)
 	case err != nil:
 		return err
 	}
@@ -43,7 +43,7 @@ func (s *Scope) run(ctx context.Context, in *Savepoint, f Action, text []string)
 		return Failure(sql.ErrTxDone, "a handler must not run ROLLBACK; to roll back, let the handler fail")
 	}
 	if takesSessionLock(s.db.Dialect, text) {
-		return s.call.refuse(sessionLock)
+		return s.call.reject(sessionLock)
 	}
 	if err := in.create(); err != nil {
 		return err

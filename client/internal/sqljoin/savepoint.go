@@ -35,8 +35,8 @@ const (
 
 // Begin returns a savepoint that rolls back when lifetime is done.
 func (s *Scope) Begin(ctx, lifetime context.Context, level sql.IsolationLevel) (*Savepoint, error) {
-	if s.IsReserved() { // The transaction's writes would never be sent, so nothing else would refuse them.
-		return nil, s.call.refuse(statementInAdapt)
+	if s.IsReserved() { // The transaction's writes would never be sent, so nothing else would reject them.
+		return nil, s.call.reject(statementInAdapt)
 	}
 	check := func(ctx context.Context, t *Tx) (Reader, error) { return nil, t.checkIsolation(ctx, level) }
 	if err := s.Run(ctx, check); err != nil {

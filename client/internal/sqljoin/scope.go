@@ -69,8 +69,8 @@ func Pin(to, from context.Context) context.Context {
 // Used reports whether a statement has found the scope in its context.
 func (s *Scope) Used() bool { return s.used.Load() }
 
-// Refusal is like [Call.Refusal].
-func (s *Scope) Refusal() error { return s.call.Refusal() }
+// Rejection is like [Call.Rejection].
+func (s *Scope) Rejection() error { return s.call.Rejection() }
 
 // Leave follows a handler that has succeeded. It waits for a running statement, and rolls back the
 // savepoints that are still open, reporting whether they had changes. An error must prevent the commit.
@@ -83,7 +83,7 @@ func (s *Scope) Leave() (undone bool, err error) {
 		s.reader.fail(err)
 	}
 	undone = s.undo(func(p *Savepoint) bool { return p.scope == s || p.isAbandoned() })
-	err = s.Refusal()
+	err = s.Rejection()
 	if err == nil && s.lostWrite {
 		err = ErrLostWrite
 	}

@@ -25,7 +25,7 @@ func (s *Session) LimitWait(ctx context.Context, acquire func(context.Context) e
 	defer cancel()
 	err := acquire(limited)
 	if err != nil && context.Cause(limited) == errStarved {
-		return c.refuse(errStarved.Error())
+		return c.reject(errStarved.Error())
 	}
 	return err
 }

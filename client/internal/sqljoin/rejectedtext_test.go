@@ -8,7 +8,7 @@ import (
 	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
-func TestOnlyEvidentWritesAreRefused(t *testing.T) {
+func TestOnlyEvidentWritesAreRejected(t *testing.T) {
 	for statement, writes := range map[string]bool{
 		"-- name: Add :exec\nINSERT INTO a VALUES (1)":           true,
 		"WITH b AS (DELETE FROM a RETURNING id) SELECT * FROM b": true,
@@ -29,7 +29,7 @@ func TestOnlyEvidentWritesAreRefused(t *testing.T) {
 	}
 }
 
-func TestOrdinaryReadsAreNotRefused(t *testing.T) {
+func TestOrdinaryReadsAreNotRejected(t *testing.T) {
 	for dialect, statements := range map[string][]string{
 		sqldb.Postgres: {
 			"SELECT k FROM pg_catalog.unnest($1) e JOIN rates ON k = e",

@@ -28,7 +28,7 @@ func TestSessionLockOnAJoinedPoolFails(t *testing.T) {
 		_, err := j.once(j.keys.Inbox, payment(0), withRepositories(ignoringError(lock)))
 		require.ErrorContains(t, err, remedyForSessionLock)
 
-		j.requireRefusal(j.pool, remedyForSessionLock, func(ctx context.Context) error {
+		j.requireRejection(j.pool, remedyForSessionLock, func(ctx context.Context) error {
 			require.NoError(t, j.credit(ctx, 0))
 			return lock(ctx)
 		})
@@ -56,7 +56,7 @@ func TestStatementsThatResembleASessionLockRun(t *testing.T) {
 func TestIgnoredWriteInATransactionOfThePoolFails(t *testing.T) {
 	onEach(t, serverDialects, func(t *testing.T, b *bank) {
 		joined := repositoryOfSQL(b.closing(sqlidempotent.Join(b.db)))
-		b.requireRefusal(b.db, "pass that context to BeginTx", func(ctx context.Context) error {
+		b.requireRejection(b.db, "pass that context to BeginTx", func(ctx context.Context) error {
 			tx, err := joined.begin(t.Context(), sql.LevelDefault)
 			require.NoError(t, err)
 			defer tx.rollback()

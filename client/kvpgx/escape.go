@@ -21,7 +21,18 @@ type unjoined struct {
 }
 
 func (p *Pool) unjoined(ctx context.Context) unjoined {
-	return unjoined{session: sqljoin.NewSession(ctx, p.db), real: p.pool}
+	return unjoined{session: p.newSession(ctx), real: p.pool}
+}
+
+func (p *Pool) newSession(ctx context.Context) *sqljoin.Session {
+	session := sqljoin.NewSession(ctx, p.db)
+	session.Usage = p.usage
+	return session
+}
+
+func (p *Pool) usage() sqljoin.PoolUsage {
+	stat := p.pool.Stat()
+	return sqljoin.PoolUsage{Full: stat.AcquiredConns() >= stat.MaxConns(), Progress: stat.AcquireCount()}
 }
 
 func (u unjoined) check(ctx context.Context, text ...string) error {
@@ -94,7 +105,7 @@ func (tx *unjoinedTx) Begin(ctx context.Context) (pgx.Tx, error) {
 // beginUnjoined guards the transaction even outside a handler, because its statements can still have a
 // handler's context.
 func (p *Pool) beginUnjoined(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
-	session := sqljoin.NewSession(ctx, p.db)
+	session := p.newSession(ctx)
 	var tx pgx.Tx
 	err := session.LimitWait(ctx, func(ctx context.Context) (err error) {
 		tx, err = p.pool.BeginTx(ctx, options) // In pgx, the end of ctx does not roll back.

@@ -159,33 +159,79 @@ func TestSecondJoinedPoolIsRecognizedUnderATenantsRole(t *testing.T) {
 	})
 }
 
+func beginning(r *repository) sqlinbox.Handler {
+	return withRepositories(func(ctx context.Context) error {
+		tx, err := r.begin(ctx, sql.LevelDefault)
+		if err != nil {
+			return err
+		}
+		return tx.commit()
+	})
+}
+
+// twiceOpened returns an inbox and a joined pool that have two *sql.DB of a pgxpool with one connection.
+func (b *bank) twiceOpened() (*sqlinbox.Inbox, *repository) {
+	pool, err := pgxpool.NewWithConfig(b.t.Context(), b.poolConfig("pool_max_conns=1"))
+	require.NoError(b.t, err)
+	b.t.Cleanup(pool.Close)
+	joined := kvpgx.Join(pool, b.closing(stdlib.OpenDBFromPool(pool)))
+	return b.openOn(b.closing(stdlib.OpenDBFromPool(pool))), repositoryOfPgx(joined)
+}
+
 // Under a backlog, the handlers hold every connection, so the wrong wiring cannot even be examined.
 func TestWrongWiringOnAFullPoolFailsInsteadOfHanging(t *testing.T) {
 	slow.Test(t)
 	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
-		begin := func(ctx context.Context, r *repository) error {
-			_, err := r.begin(ctx, sql.LevelDefault)
-			return err
-		}
-		write := func(ctx context.Context, r *repository) error { return r.credit(ctx, 0) }
+		const remedy = "to both sqlinbox.Open and Join"
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
 		var handlers sync.WaitGroup
-		for i, use := range []func(context.Context, *repository) error{begin, write, begin, write} {
-			pool, err := pgxpool.NewWithConfig(t.Context(), b.poolConfig("pool_max_conns=1"))
-			require.NoError(t, err)
-			t.Cleanup(pool.Close)
-			inbox, second := b.openOn(b.closing(stdlib.OpenDBFromPool(pool))), b.closing(stdlib.OpenDBFromPool(pool))
-			joined := repositoryOfPgx(kvpgx.Join(pool, second))
-			if i >= 2 {
-				joined = repositoryOfSQL(b.closing(sqlidempotent.Join(second)))
-			}
-			handlers.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				defer cancel()
-				_, err := inbox.Process(ctx, payment(i), withRepositories(func(ctx context.Context) error { return use(ctx, joined) }))
-				assert.ErrorContains(t, err, "to both sqlinbox.Open and Join")
-			})
-		}
-		handlers.Wait()
+		defer handlers.Wait()
+
+		first, beginner := b.twiceOpened()
+		handlers.Go(func() {
+			_, err := first.Process(ctx, payment(0), beginning(beginner))
+			assert.ErrorContains(t, err, remedy)
+		})
+		second, writer := b.twiceOpened()
+		handlers.Go(func() {
+			write := func(ctx context.Context) error { return writer.credit(ctx, 1) }
+			_, err := second.Process(ctx, payment(1), withRepositories(write))
+			assert.ErrorContains(t, err, remedy)
+		})
+
+		pool := b.poolOf(1)
+		inbox := b.openOn(pool)
+		tx, err := pool.Begin()
+		require.NoError(t, err)
+		defer tx.Rollback()
+		_, err = inbox.Once(ctx, tx, payment(2), beginning(repositoryOfSQL(b.closing(sqlidempotent.Join(pool)))))
+		require.ErrorContains(t, err, remedy)
+	})
+}
+
+// silent connects only after an outage of 11 s, which is longer than a handler waits for a full pool.
+type silent struct{ driver.Connector }
+
+func (s silent) Connect(ctx context.Context) (driver.Conn, error) {
+	select {
+	case <-time.After(11 * time.Second):
+		return s.Connector.Connect(ctx)
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func TestHandlerWaitsThroughTheOutageOfAnotherDatabase(t *testing.T) {
+	slow.Test(t)
+	onEach(t, onlyPostgres, func(t *testing.T, b *bank) {
+		connector, err := b.otherBank(b.Dialect).connector()
+		require.NoError(t, err)
+		pool := b.closing(sql.OpenDB(silent{connector}))
+		pool.SetMaxOpenConns(1)
+		other := repositoryOfSQL(b.closing(sqlidempotent.Join(pool)))
+		_, err = b.open().Process(t.Context(), payment(0), beginning(other))
+		require.NoError(t, err)
 	})
 }
 

@@ -29,6 +29,9 @@ const (
 // Session is a joined pool's use of the pool itself, for a statement, a transaction or a connection.
 // What runs there commits independently of any handler.
 type Session struct {
+	// Usage describes the pool that has the connections, if that is not the *sql.DB itself.
+	Usage func() PoolUsage
+
 	pool    *sql.DB
 	begunIn *Call // for statements whose own context has no handler
 }

@@ -351,11 +351,10 @@ for (const mode of ["with", "without"]) {
       await Debit.create({ cents: 1 });
       assert.equal(await Debit.count(), 1);
       await Debit.create({ cents: 2 }, { transaction: null });
+      later = trigger.promise.then(() => Debit.create({ cents: 3 }));
       fail();
     }
     await assert.rejects(db.transaction((tx) => inbox.once(tx, "k", handle)), /undone/);
-    const startTask = () => void (later = trigger.promise.then(() => Debit.create({ cents: 3 })));
-    await db.transaction((tx) => inbox.once(tx, "task", startTask));
     trigger.resolve();
     await later;
     const unmanaged = await db.transaction();

@@ -280,28 +280,8 @@ test("sequelize: transaction: null makes findOrCreate and a transaction separate
   assert.deepEqual([await counts(), await count("stray_out_events")], [{ debits: 2, keys: 0 }, 1]);
 });
 
-test("sequelize: a failed handler's slower branch cannot write, unless it is separate", async (t) => {
-  const { db, Debit } = sequelize;
-  async function afterFailure(late) {
-    let onFailure, branch;
-    const handler = async () => {
-      branch = new Promise((resolve) => (onFailure = resolve)).then(late);
-      throw new Error("the faster branch");
-    };
-    await assert.rejects(deliver(db, handler), /faster branch/);
-    onFailure();
-    return branch;
-  }
-  await assert.rejects(afterFailure(() => Debit.create({ cents: 1 })), /has failed.*await every query/);
-  assert.equal(await afterFailure(() => Debit.count()), 0);
-  await afterFailure(() => Debit.create({ cents: 1 }, { transaction: null }));
-  await afterFailure(() => deliver(db, () => Debit.create({ cents: 1 })));
-
-  // A timer or a subscription that the handler has started keeps its context forever.
-  const now = performance.now.bind(performance);
-  await afterFailure(() => {
-    t.mock.method(performance, "now", () => now() + 3_600_000);
-    return Debit.create({ cents: 1 });
-  });
-  assert.deepEqual(await counts(), { debits: 3, keys: 1 });
+test("typeorm: a query object can read inside a handler", async () => {
+  const { db } = typeorm;
+  await deliver(db, async () => void (await db.query({ text: "SELECT 1" })));
+  assert.deepEqual(await counts(), { debits: 0, keys: 1 });
 });

@@ -40,11 +40,6 @@ export function runningCallsOf(transaction: object): { encloses: boolean }[] {
   return [...(runningCalls.get(transaction) ?? [])].map((call) => ({ encloses: enclosing.includes(call) }));
 }
 
-/** Returns the innermost call that has started the current code, even if that call has ended. */
-export function originatingCall(): Call | undefined {
-  return enclosingCalls.getStore()?.at(-1);
-}
-
 /** Returns the calls that the current code runs within and that have not ended, outermost first. */
 export function runningEnclosingCalls(): Call[] {
   const calls = enclosingCalls.getStore() ?? [];

@@ -1,12 +1,10 @@
 // Adapts a Sequelize 6 instance or transaction.
 
-import { invalid } from "../core/errors.js";
 import { adapterOf, property, unsupported } from "./adapter.js";
-import { originatingCall, runningEnclosingCalls } from "./overlap.js";
+import { runningEnclosingCalls } from "./overlap.js";
 import { warnOfMissingMember } from "./private-members.js";
 import { markSeparate, type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
 import type { SqlAdapter, SqlClient } from "./types.js";
-import { describeWrite, isWrite } from "./write-statement.js";
 
 interface Sequelize {
   constructor: { _cls?: { get(name: "transaction"): Transaction | null | undefined } };
@@ -35,8 +33,6 @@ interface Transaction {
 const STRAY_WRITE_REMEDY =
   "pass the function's transaction to findOrCreate and sequelize.transaction, " +
   "or pass transaction: null for a write that must be separate";
-/** It has a limit, because a timer or a subscription that a handler starts keeps its context forever. */
-const LATE_WRITE_MS = 60_000;
 
 export function fromSequelize(db: unknown): SqlAdapter | undefined {
   if (property(db, "_afterCommitHooks")) return new SequelizeAdapter((db as Transaction).sequelize, db as Transaction);
@@ -45,8 +41,6 @@ export function fromSequelize(db: unknown): SqlAdapter | undefined {
 
 class SequelizeAdapter implements SqlAdapter {
   readonly transaction: Transaction | undefined;
-  /** When this adapter's call of `once` failed. */
-  failedAt: number | undefined;
 
   constructor(
     readonly sequelize: Sequelize,
@@ -77,7 +71,6 @@ class SequelizeAdapter implements SqlAdapter {
     wrapMethods(this.sequelize);
     const kept = withParents(this.innermost).map(({ _afterCommitHooks: hooks }) => ({ hooks, count: hooks.length }));
     return () => {
-      this.failedAt = performance.now();
       for (const { hooks, count } of kept) hooks.splice(count);
     };
   }
@@ -123,27 +116,11 @@ function joinHandlersQueries(sequelize: Sequelize): void {
     const text = typeof sql === "string" ? sql : sql.query;
     const named = options?.transaction ?? sequelize.constructor._cls?.get("transaction");
     const handler = enclosingHandler(sequelize);
-    if (!handler) {
-      if (!named) rejectLateWrite(sequelize, text);
-      return original.call(sequelize, sql, options);
-    }
+    if (!handler) return original.call(sequelize, sql, options);
     const transaction = named ?? handler.innermost;
     rejectStrayWrite(originOf(sequelize), withParents(transaction).at(-1), text);
     return original.call(sequelize, sql, { ...options, transaction });
   };
-}
-
-/** The write of a failed handler, as from a slower branch of Promise.all, would commit with each attempt. */
-function rejectLateWrite(sequelize: Sequelize, statement: string): void {
-  const call = originatingCall();
-  const adapter = call && adapterOf(call.client);
-  if (!(adapter instanceof SequelizeAdapter) || adapter.sequelize !== sequelize) return;
-  if (adapter.failedAt === undefined || performance.now() - adapter.failedAt > LATE_WRITE_MS) return;
-  if (!isWrite(statement)) return;
-  throw invalid(
-    `the function of once has failed, so its write (${describeWrite(statement)}) would commit alone; ` +
-      "await every query, or pass transaction: null for a write that must be separate",
-  );
 }
 
 /** Notices the option `transaction: null`, which findOrCreate also passes on to this method. */

@@ -1,6 +1,7 @@
 // Adapts TypeORM's EntityManager, and the DataSource, QueryRunner or Repository that has one.
 
 import { property, transactionEnded, unsupported } from "./adapter.js";
+import { type Query, textOf } from "./handler-client.js";
 import { failAttempts, isOutsideAttempt, type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
 import type { SqlAdapter, SqlClient } from "./types.js";
 
@@ -118,7 +119,8 @@ function checkBefore(prototype: object, name: string, check: (self: never, first
   });
 }
 
-function checkQuery(runner: QueryRunner, query: string): void {
+function checkQuery(runner: QueryRunner, statement: Query): void {
+  const query = textOf(statement);
   const dataSource = dataSourceOf(runner);
   if (!isForCache(dataSource, query)) rejectStrayWrite(originOf(dataSource), runner, query);
 }

@@ -14,7 +14,7 @@ from .write_guard import guarding_writes
 _UNWRITTEN = (
     "the transaction would commit without the changes of a message, which once() has left unflushed for the "
     "session's commit hooks; roll back, and next time commit the session, or flush it, before you refresh, expire "
-    "or expunge its objects or commit its connection (docs/sql/python.md#commit-hooks)"
+    "or expunge its objects, set an attribute back, or commit its connection (docs/sql/python.md#commit-hooks)"
 )
 
 # For each transaction of a connection, the tokens of the flushes that it still needs.

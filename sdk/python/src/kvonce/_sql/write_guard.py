@@ -13,6 +13,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
+from weakref import WeakSet
 
 from .._errors import HandlerError
 from .find_sessions import joined_transactions
@@ -34,7 +35,8 @@ class _Call:
     lost_writes: LostWrites
     refusal: HandlerError | None = None  # why the call must fail, even if its function catches the error
     is_running: bool = True  # A task that the function starts inherits this object, and can outlast the call.
-    added: list[Any] = field(default_factory=list)  # the states of the objects that the function added to a session
+    # The states of the objects that the function added to a session, which itself holds the unflushed ones.
+    added: WeakSet[Any] = field(default_factory=WeakSet)
 
 
 _calls: ContextVar[tuple[_Call, ...]] = ContextVar("kvonce_sqlalchemy_calls", default=())  # innermost first
@@ -152,7 +154,7 @@ def _after_begin(session: Any, transaction: Any, connection: Any) -> None:
 def _after_add(_session: object, state: Any) -> None:
     if _calls.get():
         for call in _running_calls():
-            call.added.append(state)
+            call.added.add(state)
 
 
 def _awaits_separate_flush(state: Any, connection: Any) -> bool:

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // unset lists the strings that programming languages print for a variable without a value. If these
@@ -14,10 +15,6 @@ var unset = []string{"undefined", "null", "NaN", "None", "nil", "<nil>"}
 
 // Unset reports whether key looks like an unset variable, such as "undefined" or "null".
 func Unset(key string) bool { return slices.Contains(unset, key) }
-
-// onlyPlaceholders matches a key that is made of such strings and punctuation, as in "None:None".
-var onlyPlaceholders = regexp.MustCompile(
-	`^[[:punct:] ]*(?:(?:` + strings.Join(unset, "|") + `|object Object)[[:punct:] ]*)+$`)
 
 // formattedNil ends what fmt prints for a nil argument of %s or %d, which is never part of a real key.
 const formattedNil = "(<nil>)"
@@ -37,7 +34,7 @@ func Problem(key, entity string) string {
 
 func problemOf(field, value string) string {
 	switch {
-	case onlyPlaceholders.MatchString(value) || strings.Contains(value, formattedNil):
+	case hasOnlyPlaceholders(value) || strings.Contains(value, formattedNil):
 		return fmt.Sprintf("the %s %q looks like a missing field, which other messages would share; "+
 			"reject a message without that field, or escape the value if it is real", field, value)
 	case strings.Contains(value, ".") && roundedNumber.MatchString(value):
@@ -45,4 +42,27 @@ func problemOf(field, value string) string {
 			"decode the ID as an integer or a string", field)
 	}
 	return ""
+}
+
+// placeholderWords are the strings of unset without punctuation, and JavaScript's text for an object.
+var placeholderWords = []string{"undefined", "null", "NaN", "None", "nil", "object Object"}
+
+// hasOnlyPlaceholders reports whether a key is made of such words and punctuation, as in "None:None".
+// A regular expression would be several times as slow, and this runs for every message.
+func hasOnlyPlaceholders(key string) bool {
+	rest := strings.TrimLeftFunc(key, isPunctuation)
+	for {
+		i := slices.IndexFunc(placeholderWords, func(word string) bool { return strings.HasPrefix(rest, word) })
+		if i < 0 {
+			return false
+		}
+		rest = strings.TrimLeftFunc(rest[len(placeholderWords[i]):], isPunctuation)
+		if rest == "" {
+			return true
+		}
+	}
+}
+
+func isPunctuation(c rune) bool {
+	return ' ' <= c && c <= '~' && !unicode.IsLetter(c) && !unicode.IsDigit(c)
 }

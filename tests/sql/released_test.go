@@ -167,17 +167,18 @@ func (b *bank) writeRecordedStates() {
 	stop()
 
 	// This comes last, because a worker deletes expired rows.
-	_, err := b.once(b.open(sqlinbox.WithRetention(time.Millisecond)), recordedExpired, credit)
-	require.NoError(b.t, err)
+	brief := b.open(sqlinbox.WithRetention(time.Millisecond))
+	b.clean(brief) // It ends the raise to a century, which would extend the row.
+	b.apply(brief, recordedExpired)
 }
 
 // requireRecordedStates checks that each message of writeRecordedStates continues from its state.
 func (b *bank) requireRecordedStates() {
 	t, ctx, inbox := b.t, b.t.Context(), b.open()
+	recorded := b.rows("messages")
 	b.await("the deletion of the expired row", func() bool {
-		deleted, err := inbox.Cleanup(ctx)
-		require.NoError(t, err)
-		return deleted == 1
+		b.clean(inbox)
+		return b.rows("messages") == recorded-1
 	})
 	b.requireRecordedDecisions(inbox)
 	b.requireBalances()

@@ -1,8 +1,8 @@
 """Compares the CPU time of SQLAlchemy queries outside `once` under this tree's SDK and an earlier one.
 
-usage: sqlalchemy_benchmark.py COMMIT [ROUNDS]
+usage: sqlalchemy_benchmark.py COMMIT [PAIRS]
 
-PGHOST and PGUSER locate PostgreSQL. Each SDK has its own process, and the two take turns.
+PGHOST and PGUSER locate PostgreSQL. In each pair of processes, the two SDKs take turns.
 """
 
 import os
@@ -12,7 +12,6 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
 from pathlib import Path
 
 import kvonce
@@ -21,6 +20,7 @@ from sqlalchemy import orm
 
 SOURCE = Path(__file__).resolve().parents[1] / "src"
 QUERIES_PER_ROUND = 200
+ROUNDS_PER_PAIR = 15
 WORKLOADS = ("driver SQL", "Core select", "ORM transaction")
 
 
@@ -77,28 +77,30 @@ def run_round(worker: subprocess.Popen[str], workload: str) -> float:
     return float(worker.stdout.readline())
 
 
-def compare(earlier: subprocess.Popen[str], current: subprocess.Popen[str], workload: str, rounds: int) -> None:
+def compare(earlier: subprocess.Popen[str], current: subprocess.Popen[str], workload: str) -> float:
     workers = [earlier, current]
     for worker in workers:  # The first round fills the caches.
         run_round(worker, workload)
     ratios = []
-    for _ in range(rounds):
+    for _ in range(ROUNDS_PER_PAIR):
         workers.reverse()
         seconds = {worker: run_round(worker, workload) for worker in workers}
         ratios.append(seconds[current] / seconds[earlier])
-    low, median, high = statistics.quantiles(ratios)
-    print(f"{workload}: current / earlier = {median:.3f} (quartiles {low:.3f} to {high:.3f})", flush=True)
+    return statistics.median(ratios)
 
 
-def main(commit: str, rounds: str = "200") -> None:
-    with ExitStack() as stack:
-        earlier_source = stack.enter_context(tempfile.TemporaryDirectory())
+def main(commit: str, pairs: str = "12") -> None:
+    ratios: dict[str, list[float]] = {workload: [] for workload in WORKLOADS}
+    with tempfile.TemporaryDirectory() as earlier_source:
         archive = subprocess.check_output(["git", "archive", commit, "kvonce"], cwd=SOURCE)
         subprocess.run(["tar", "-x", "-C", earlier_source], input=archive, check=True)
-        earlier = stack.enter_context(start_worker(earlier_source))
-        current = stack.enter_context(start_worker(SOURCE))
-        for workload in WORKLOADS:
-            compare(earlier, current, workload, int(rounds))
+        for _ in range(int(pairs)):  # Two processes of one program can differ by several percent.
+            with start_worker(earlier_source) as earlier, start_worker(SOURCE) as current:
+                for workload in WORKLOADS:
+                    ratios[workload].append(compare(earlier, current, workload))
+    for workload in WORKLOADS:
+        low, median, high = statistics.quantiles(ratios[workload])
+        print(f"{workload}: current / earlier = {median:.3f} (quartiles {low:.3f} to {high:.3f})")
 
 
 if __name__ == "__main__":

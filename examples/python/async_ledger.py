@@ -19,7 +19,7 @@ async def clean_up_hourly():
             async with engine.connect() as connection:
                 await inbox.cleanup_async(connection)  # deletes expired keys
         except Exception:
-            logging.exception("cannot clean up the inbox")
+            logging.getLogger(__name__).exception("cannot clean up the inbox")
         await asyncio.sleep(3600)
 
 

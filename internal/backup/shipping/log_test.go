@@ -144,7 +144,8 @@ func TestUploadWhoseResponseIsLostIsNotRepeated(t *testing.T) {
 func TestLowDiskGivesUpTheLogAndABaseRepairsTheChain(t *testing.T) {
 	withBackup(t, func(t *testing.T, r *rig) {
 		r.intercept(anyCall, hang)
-		for range 40 {
+		// The size of the held log is an estimate, so it must exceed the limit of 16 MiB by a wide margin.
+		for range 60 {
 			r.write(strings.Repeat("x", 500_000))
 		}
 		leader := r.Leader()

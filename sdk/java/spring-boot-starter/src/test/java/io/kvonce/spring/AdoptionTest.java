@@ -23,6 +23,7 @@ import org.springframework.context.aot.AbstractAotProcessor;
 import org.springframework.context.aot.ContextAotProcessor;
 import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.kafka.annotation.EnableKafka;
+import org.springframework.transaction.annotation.Transactional;
 
 /** The ways in which existing applications are built, started and tested. */
 class AdoptionTest extends WithBroker<RabbitBroker> {
@@ -94,6 +95,7 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
     static class KeyedByBean extends Scripted {
         @RabbitListener(queues = "${test.name}")
         @Once(consumer = "${test.name}", key = "@keys.of(#body)", fingerprint = "@keys.of(#body)")
+        @Transactional
         public void on(String body) throws Exception {
             script.run(body);
         }

@@ -16,6 +16,7 @@ import org.springframework.kafka.config.ContainerCustomizer;
 import org.springframework.kafka.listener.ConcurrentMessageListenerContainer;
 import org.springframework.kafka.support.KafkaHeaders;
 import org.springframework.messaging.handler.annotation.Header;
+import org.springframework.transaction.annotation.Transactional;
 
 /** What takes the place of the application's error handler. */
 class ErrorHandlingTest extends WithBroker<KafkaBroker> {
@@ -29,6 +30,7 @@ class ErrorHandlingTest extends WithBroker<KafkaBroker> {
         @KafkaListener(id = "${test.name}", topics = "${test.name}")
         @Once(consumer = "${test.name}", key = KEY,
                 giveUpOn = IllegalArgumentException.class, waitOn = RejectedExecutionException.class)
+        @Transactional
         public void on(String body) throws Exception {
             script.run(body);
         }
@@ -62,6 +64,7 @@ class ErrorHandlingTest extends WithBroker<KafkaBroker> {
     static class CountsAttempts extends Scripted {
         @KafkaListener(id = "${test.name}", topics = "${test.name}")
         @Once(consumer = "${test.name}", key = KEY)
+        @Transactional
         public void on(String body, @Header(KafkaHeaders.DELIVERY_ATTEMPT) int attempt) throws Exception {
             script.run(attempt + body);
         }

@@ -14,6 +14,7 @@ import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.amqp.support.converter.SimpleMessageConverter;
 import org.springframework.kafka.annotation.KafkaHandler;
 import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.transaction.annotation.Transactional;
 
 /** Class-level listeners, whose handlers each have a consumer. */
 abstract class HandlersContract<B extends Broker> extends WithBroker<B> {
@@ -51,6 +52,7 @@ abstract class HandlersContract<B extends Broker> extends WithBroker<B> {
         @KafkaHandler
         @RabbitHandler
         @Once(consumer = "${test.name}-opened", key = "#event.id")
+        @Transactional
         public void opened(Opened event) throws Exception {
             script.run("opened " + event.id());
         }
@@ -58,6 +60,7 @@ abstract class HandlersContract<B extends Broker> extends WithBroker<B> {
         @KafkaHandler
         @RabbitHandler
         @Once(consumer = "${test.name}", key = "#event.id")
+        @Transactional
         public void closed(Closed event) throws Exception {
             script.run("closed " + event.id());
         }

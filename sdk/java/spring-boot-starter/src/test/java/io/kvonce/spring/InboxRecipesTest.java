@@ -29,6 +29,7 @@ import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.config.ConcurrentKafkaListenerContainerFactory;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
+import org.springframework.transaction.annotation.Transactional;
 import org.springframework.util.function.ThrowingConsumer;
 
 class InboxRecipesTest extends Servers {
@@ -195,6 +196,7 @@ class InboxRecipesTest extends Servers {
 
         @KafkaListener(topics = "${test.name}", groupId = "${test.name}")
         @Once(consumer = "debits", key = KEY)
+        @Transactional
         public void annotated(String body) throws Exception {
             script.run(body);
         }

@@ -110,6 +110,7 @@ class RefusalTest extends Servers {
     static class PrivateMethod {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         private void on(String body) { }
     }
 
@@ -117,12 +118,14 @@ class RefusalTest extends Servers {
     static class FinalMethod {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         final void on(String body) { }
     }
 
     @Refused("put @KafkaListener")
     static class NoListener {
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(String body) { }
     }
 
@@ -131,6 +134,7 @@ class RefusalTest extends Servers {
     static class ForgottenHandler {
         @KafkaHandler
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(String body) { }
 
         @KafkaHandler
@@ -141,6 +145,7 @@ class RefusalTest extends Servers {
     static class RetryTopics {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         @RetryableTopic
         void on(String body) { }
     }
@@ -149,6 +154,7 @@ class RefusalTest extends Servers {
     static class RetryTopicBean {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(String body) { }
 
         @Bean
@@ -161,6 +167,7 @@ class RefusalTest extends Servers {
     static class Asynchronous {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         @Async
         void on(String body) { }
     }
@@ -169,6 +176,7 @@ class RefusalTest extends Servers {
     static class Replying {
         @RabbitListener(queues = "q")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         @SendTo("r")
         void on(String body) { }
     }
@@ -177,6 +185,7 @@ class RefusalTest extends Servers {
     static class Deferred {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         CompletableFuture<String> on(String body) {
             return CompletableFuture.completedFuture(body);
         }
@@ -186,6 +195,7 @@ class RefusalTest extends Servers {
     static class Acknowledging {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(String body, Acknowledgment ack) { }
     }
 
@@ -193,6 +203,7 @@ class RefusalTest extends Servers {
     static class KafkaSwallowing {
         @KafkaListener(topics = "t", groupId = "g", errorHandler = "ignore")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(String body) { }
 
         @Bean
@@ -205,6 +216,7 @@ class RefusalTest extends Servers {
     static class RabbitSwallowing {
         @RabbitListener(queues = "q", returnExceptions = "true")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(String body) { }
     }
 
@@ -212,6 +224,7 @@ class RefusalTest extends Servers {
     static class UnknownVariable {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#bdy")
+        @Transactional
         void on(String body) { }
     }
 
@@ -219,6 +232,7 @@ class RefusalTest extends Servers {
     static class UnknownProperty {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body.id")
+        @Transactional
         void on(String body) { }
     }
 
@@ -226,6 +240,7 @@ class RefusalTest extends Servers {
     static class ConstantKey {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "body")
+        @Transactional
         void on(String body) { }
     }
 
@@ -233,6 +248,7 @@ class RefusalTest extends Servers {
     static class NoSequence {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body", entity = "#body")
+        @Transactional
         void on(String body) { }
     }
 
@@ -240,6 +256,7 @@ class RefusalTest extends Servers {
     static class Loop {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body", deadLetters = "t")
+        @Transactional
         void on(String body) { }
     }
 
@@ -254,6 +271,7 @@ class RefusalTest extends Servers {
     static class WrongStore {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body", rerunnable = true)
+        @Transactional
         void on(String body) { }
     }
 
@@ -261,22 +279,26 @@ class RefusalTest extends Servers {
     static class SharedConsumer {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(String body) { }
 
         @RabbitListener(queues = "q")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(byte[] body) { }
     }
 
     static class OnKafka {
         @KafkaListener(topics = "t", groupId = "g")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(String body) { }
     }
 
     static class OnRabbit {
         @RabbitListener(queues = "q")
         @Once(consumer = "c", key = "#body")
+        @Transactional
         void on(String body) { }
     }
 }

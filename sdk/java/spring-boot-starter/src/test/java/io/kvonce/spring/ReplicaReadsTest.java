@@ -43,6 +43,7 @@ class ReplicaReadsTest extends WithBroker<KafkaBroker> {
     static class Listener extends Scripted {
         @KafkaListener(id = "${test.name}", topics = "${test.name}")
         @Once(consumer = "${test.name}", key = KEY)
+        @Transactional
         public void on(String body) throws Exception {
             script.run(body);
         }

@@ -36,6 +36,7 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
     static class Bare extends Scripted {
         @RabbitListener(queues = "${test.name}")
         @Once(consumer = "${test.name}", key = KEY)
+        @Transactional
         public void on(String body) throws Exception {
             script.run(body);
         }
@@ -170,6 +171,7 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
     static class GivingUp extends Scripted {
         @RabbitListener(queues = "${test.name}")
         @Once(consumer = "${test.name}", key = KEY, giveUpOn = ArithmeticException.class)
+        @Transactional
         public void on(String body) throws Exception {
             script.run(body);
         }

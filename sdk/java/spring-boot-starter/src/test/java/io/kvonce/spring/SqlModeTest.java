@@ -140,6 +140,7 @@ class SqlModeTest extends WithBroker<RabbitBroker> {
         @RabbitListener(queues = "${test.name}")
         @Once(consumer = "${test.name}", key = KEY, fingerprint = KEY, entity = "#headers['correlation-id']",
                 sequence = KEY)
+        @Transactional
         void on(String body) throws Exception {
             script.run(body);
         }
@@ -271,6 +272,7 @@ class SqlModeTest extends WithBroker<RabbitBroker> {
     static class KeyedByHeader extends Scripted {
         @RabbitListener(queues = "${test.name}")
         @Once(consumer = "${test.name}", key = "#headers['id']", correlationId = "#headers['absent'].trim()")
+        @Transactional
         void on(String body) throws Exception {
             script.run(body);
         }

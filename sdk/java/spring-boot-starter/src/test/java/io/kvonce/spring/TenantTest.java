@@ -108,6 +108,7 @@ class TenantTest extends WithBroker<KafkaBroker> {
 
         @KafkaListener(id = "${test.name}", topics = "${test.name}")
         @Once(consumer = "${test.name}", key = "#body")
+        @Transactional
         public void on(String body) {
             Tenants.CURRENT.set(body.substring(0, 1));
             catchThrowable(body.endsWith("plain") ? () -> service.plain(body) : () -> service.annotated(body));
@@ -133,6 +134,7 @@ class TenantTest extends WithBroker<KafkaBroker> {
 
         @KafkaListener(id = "${test.name}", topics = "${test.name}")
         @Once(consumer = "${test.name}", key = "#body")
+        @Transactional
         public void on(String body) throws Exception {
             Tenants.CURRENT.set("b");
             service.read(database);
@@ -250,6 +252,7 @@ class TenantTest extends WithBroker<KafkaBroker> {
     static class Versioned extends Scripted {
         @KafkaListener(id = "${test.name}", topics = "${test.name}")
         @Once(consumer = "${test.name}", key = KEY, entity = "'account'", sequence = KEY)
+        @Transactional
         public void on(String body) throws Exception {
             script.run(body);
         }

@@ -11,6 +11,7 @@ import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Profile;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.transaction.annotation.Transactional;
 
 /** The relay and worker of the failover test in tests/sql/transfers. */
 @EnableAutoConfiguration
@@ -38,6 +39,7 @@ public final class Failover {
 
         @KafkaListener(topics = "${FAILOVER_QUEUE}", groupId = "${FAILOVER_QUEUE}")
         @Once(consumer = "credit", key = "#headers['Idempotency-Key']", deadLetters = "${FAILOVER_QUEUE}-dead")
+        @Transactional
         public void credit(String transfer) {
             jdbc.update("CALL credit(?::json)", transfer);
         }
@@ -53,6 +55,7 @@ public final class Failover {
 
         @RabbitListener(queues = "${FAILOVER_QUEUE}")
         @Once(consumer = "credit", key = "#headers['Idempotency-Key']", deadLetters = "${FAILOVER_QUEUE}-dead")
+        @Transactional
         public void credit(String transfer) {
             jdbc.update("CALL credit(?::json)", transfer);
         }

@@ -26,7 +26,7 @@ class Debits {
 
     @KafkaListener(topics = "payments", groupId = "debits")
     @Once(consumer = "debits", key = "#payment.id")
-    @Transactional // Do not add this to a listener that only calls @Transactional services.
+    @Transactional
     public void debit(Payment payment) {
         String sql = "UPDATE accounts SET balance = balance - ? WHERE name = ?";
         if (jdbc.update(sql, payment.amount(), payment.account()) == 0) {

@@ -2,19 +2,15 @@ package io.kvonce.spring;
 
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.HashSet;
 import java.util.Map;
 import java.util.Set;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
-import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.interceptor.TransactionAttribute;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
-import org.springframework.util.ClassUtils;
 
 /**
  * The transaction that the starter has begun for one attempt. Spring silently ignores the isolation
@@ -24,9 +20,6 @@ final class ListenerTransaction {
     private static final Set<Integer> JOINING = Set.of(TransactionDefinition.PROPAGATION_REQUIRED,
             TransactionDefinition.PROPAGATION_SUPPORTS, TransactionDefinition.PROPAGATION_MANDATORY,
             TransactionDefinition.PROPAGATION_NESTED);
-    private static final boolean HAS_HIBERNATE =
-            Stream.of("org.hibernate.Session", "org.springframework.orm.jpa.JpaTransactionManager")
-                    .allMatch(name -> ClassUtils.isPresent(name, ListenerTransaction.class.getClassLoader()));
     private static final Map<Integer, String> LEVELS = Map.of(
             Connection.TRANSACTION_READ_UNCOMMITTED, "READ_UNCOMMITTED",
             Connection.TRANSACTION_READ_COMMITTED, "READ_COMMITTED",
@@ -35,13 +28,9 @@ final class ListenerTransaction {
     private static final String OTHER_TENANT =
             " is meant for another tenant or data source than the listener's transaction uses";
 
-    /** Null if the listener has its own {@code @Transactional}, which its services have always joined. */
-    final @Nullable ServiceCalls services;
     final ReplicaReads replicaReads;
-    /** The definition of the service method that is about to start, if it joins this transaction. */
-    @Nullable TransactionDefinition joining;
-    /** The templates that have joined this transaction, and have not ended. */
-    final Set<TransactionStatus> templates = new HashSet<>();
+    /** Whether the service method that is about to start joins this transaction. */
+    boolean joining;
     private final TransactionPlan plan;
     private final SeparateTransactions separateTransactions;
     private final Connection connection;
@@ -51,7 +40,7 @@ final class ListenerTransaction {
     private final Object outerTenant;
     private @Nullable Failure mismatch;
 
-    ListenerTransaction(TransactionPlan plan, ConnectionHolder holder, TransactionStatus status) {
+    ListenerTransaction(TransactionPlan plan, ConnectionHolder holder) {
         this.plan = plan;
         separateTransactions = new SeparateTransactions(plan);
         connection = holder.getConnection();
@@ -60,8 +49,6 @@ final class ListenerTransaction {
         tenant = plan.tenant();
         outerTenant = plan.outerTenant();
         replicaReads = new ReplicaReads(plan, holder, this::reportPossibleWrite);
-        services = plan.definition() != TransactionPlan.SUPPLIED ? null
-                : new ServiceCalls(plan.method(), HAS_HIBERNATE ? HibernateEntities.of(plan.manager(), status) : null);
     }
 
     /** Runs the method. A mismatch fails the attempt, even if the method has caught its exception. */
@@ -81,19 +68,6 @@ final class ListenerTransaction {
         }
         replicaReads.checkAtCommit();
         checkTenantAtCommit();
-        if (services != null) {
-            checkDetached(services.detachedChanges());
-        }
-    }
-
-    private void checkDetached(ServiceCalls.Changes changes) {
-        String problem = "it changes a JPA entity that was detached between two services";
-        String remedy = "add @Transactional to the listener, so that entities stay managed";
-        if (changes == ServiceCalls.Changes.LOST) {
-            report(problem, remedy);
-        } else if (changes == ServiceCalls.Changes.UNKNOWN) {
-            plan.method().warnOnce(problem + ", and the starter cannot tell whether every change is stored", remedy);
-        }
     }
 
     /** Hooks that used to run at the end of a service now run after the method. */
@@ -129,8 +103,6 @@ final class ListenerTransaction {
         boolean joins = JOINING.contains(wanted.getPropagationBehavior());
         if (joins) {
             check(participant, wanted);
-        } else if (services != null) {
-            services.noteOwnTransaction(participant);
         }
         return joins;
     }

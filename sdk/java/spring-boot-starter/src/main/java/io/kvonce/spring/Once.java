@@ -12,6 +12,11 @@ import java.lang.annotation.Target;
  * an outage waits, and a message that cannot be applied becomes a dead letter. An unsafe
  * configuration fails at startup.
  *
+ * <p>In SQL mode, the method or its class must have {@code @Transactional}. The starter begins that
+ * transaction, stores the key in it, and rolls it back after every exception. Otherwise Spring's
+ * rules apply, so the method's services share the transaction and its JPA entities. To keep their
+ * transactions separate, call {@link Inbox} in each service that writes instead.
+ *
  * <p>Expressions use SpEL. They can refer to a parameter by name ({@code #payment}) or by position
  * ({@code #p0}), to the text of a header as {@code #headers['name']}, and to a bean as {@code @name}.
  * Their results must be strings, numbers, UUIDs, enum constants or byte arrays.

@@ -136,7 +136,7 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
             String name = describe(method);
             Object manager = ReflectionUtils.invokeMethod(MANAGER, advice, wanted, type);
             boolean joins = delivery.transaction.admit(name, (TransactionManager) manager, wanted);
-            delivery.transaction.joining = joins ? wanted : null;
+            delivery.transaction.joining = joins;
             return !joins || wanted.getPropagationBehavior() == TransactionDefinition.PROPAGATION_NESTED
                     ? wanted : notingRollback(wanted, name, delivery);
         }
@@ -146,30 +146,18 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
         return method.getDeclaringClass().getSimpleName() + "." + method.getName();
     }
 
-    /** Runs directly inside the transaction advice, so that an error of its flush counts as the service's. */
+    /** Surrounds a joining service with {@link ReplicaReads}, directly inside its transaction advice. */
     private enum Boundary implements MethodInterceptor {
         INSTANCE;
 
         @Override
         public @Nullable Object invoke(MethodInvocation call) throws Throwable {
             ListenerTransaction transaction = currentTransaction();
-            if (transaction == null || transaction.joining == null) {
+            if (transaction == null || !transaction.joining) {
                 return call.proceed();
             }
-            TransactionDefinition wanted = transaction.joining;
-            transaction.joining = null;
-            String name = describe(call.getMethod());
-            if (transaction.services == null) {
-                return transaction.replicaReads.run(name, call);
-            }
-            try {
-                transaction.services.enter(name, wanted);
-                Object result = transaction.replicaReads.run(name, call);
-                transaction.services.complete(call.getArguments(), result);
-                return result;
-            } finally {
-                transaction.services.leave();
-            }
+            transaction.joining = false;
+            return transaction.replicaReads.run(describe(call.getMethod()), call);
         }
     }
 
@@ -197,36 +185,19 @@ final class Participants implements BeanPostProcessor, SmartInitializingSingleto
         @Override
         public TransactionStatus getTransaction(@Nullable TransactionDefinition wanted) {
             ListenerTransaction transaction = currentTransaction();
-            boolean joins = wanted != null && transaction != null && transaction.admit(name, manager, wanted);
-            TransactionStatus status = manager.getTransaction(wanted);
-            if (joins && transaction.services != null) {
-                transaction.templates.add(status);
-                transaction.services.enter(name, wanted);
+            if (wanted != null && transaction != null) {
+                transaction.admit(name, manager, wanted);
             }
-            return status;
+            return manager.getTransaction(wanted);
         }
 
         @Override
         public void commit(TransactionStatus status) {
-            ListenerTransaction transaction = currentTransaction();
-            if (transaction != null && transaction.services != null && transaction.templates.remove(status)) {
-                try {
-                    // The template's arguments and result are unknown, so assume that it has shared
-                    // entities with its caller.
-                    transaction.services.complete(new Object[0], new Object());
-                } finally {
-                    transaction.services.leave();
-                }
-            }
             manager.commit(status);
         }
 
         @Override
         public void rollback(TransactionStatus status) {
-            ListenerTransaction transaction = currentTransaction();
-            if (transaction != null && transaction.services != null && transaction.templates.remove(status)) {
-                transaction.services.leave();
-            }
             manager.rollback(status);
         }
     }

@@ -86,7 +86,7 @@ final class SqlStore implements KeyStore {
             MethodInvocation invocation) {
         try {
             return tables.inbox().onceWithoutSavepoint(holder().getConnection(), message, connection -> {
-                new ListenerTransaction(plan.get(), holder(), transaction)
+                new ListenerTransaction(plan.get(), holder())
                         .watch(delivery, () -> delivery.proceed(invocation));
                 delivery.requireCommittable(transaction);
                 transaction.flush(); // JPA's callbacks must run before the inbox checks the transaction.

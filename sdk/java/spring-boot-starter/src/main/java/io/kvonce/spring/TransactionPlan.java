@@ -14,7 +14,6 @@ import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
-import org.springframework.transaction.interceptor.DefaultTransactionAttribute;
 import org.springframework.transaction.interceptor.NoRollbackRuleAttribute;
 import org.springframework.transaction.interceptor.RuleBasedTransactionAttribute;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
@@ -32,8 +31,18 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
         Database database, Supplier<@Nullable Object> hibernateTenant, KvonceProperties.Reaction onMismatch) {
     static final String TENANT_REMEDY =
             "select the tenant before the method runs, in a RecordInterceptor or the container's advice chain";
-    /** The definition for a method without {@code @Transactional}. */
-    static final TransactionAttribute SUPPLIED = new DefaultTransactionAttribute();
+    /** Adding the annotation changes what JPA services see, so the error explains both remedies. */
+    private static final String UNDECLARED_REMEDIES = """
+            choose one of two remedies, because adding the annotation alone can lose an update \
+            (docs/sql/spring-inbox.md#choose-the-transaction).
+            1. To keep the services' separate transactions, replace @Once with Inbox.once in each service that \
+            writes, each with its own consumer name. A new name lacks the old keys, so drain the queue or copy \
+            the keys first.
+            2. To let all services share one transaction and persistence context, add @Transactional to the method \
+            or the class that declares it. Then lock an entity at its first read or give it a @Version, flush \
+            before JDBC statements, and change no entity that must not be stored. The services commit only after \
+            the listener returns, so a message that it sends precedes their rows, and a Java lock around a service \
+            does not cover its commit. A service's exception rolls back everything, even if the listener catches it.""";
     private static final String TENANT_RESOLVER = "org.hibernate.context.spi.CurrentTenantIdentifierResolver";
 
     static TransactionPlan of(OnceMethod method, TransactionAttribute definition, KvonceProperties.Reaction onMismatch,
@@ -62,13 +71,7 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
         source.setEmbeddedValueResolver(new EmbeddedValueResolver(beans));
         TransactionAttribute declared = source.getTransactionAttribute(method.method(), method.beanType());
         if (declared == null) {
-            method.warnOnce("it has no @Transactional, so the starter supplies one transaction that its services "
-                    + "join, unless they use REQUIRES_NEW, NOT_SUPPORTED or another transaction manager. Those that "
-                    + "join commit only after it returns, so a message that it sends can overtake their rows, "
-                    + "JPA stores unsaved changes, and a service's exception rolls back everything, even if caught",
-                    "if that matters, replace @Once with Inbox.once in each service that writes, each with its own "
-                            + "consumer name");
-            return SUPPLIED;
+            throw method.refusal("it has no @Transactional", UNDECLARED_REMEDIES);
         }
         method.require(declared.getPropagationBehavior() == TransactionDefinition.PROPAGATION_REQUIRED,
                 "its changes must share a transaction with the key", "use the propagation REQUIRED");

@@ -230,7 +230,7 @@ class InboxRecipesTest extends Servers {
     void guidePrintsTheTestedSamples() throws IOException {
         String samples = Files.readString(Path.of("src/test/java/io/kvonce/spring/InboxRecipes.java"))
                 .replace("static class", "class");
-        assertThat(Pattern.compile("(?ms)(?<!test: adoption -->\n)^```java\n(.*?)^```$")
+        assertThat(Pattern.compile("(?ms)(?<! -->\n)^```java\n(.*?)^```$")
                 .matcher(Files.readString(Path.of("../../../docs/sql/spring-inbox.md"))).results())
                 .isNotEmpty().allSatisfy(block -> assertThat(samples).containsIgnoringWhitespaces(block.group(1)));
     }

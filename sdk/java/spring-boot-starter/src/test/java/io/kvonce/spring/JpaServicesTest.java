@@ -1,7 +1,7 @@
 package io.kvonce.spring;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
-import static org.assertj.core.api.Assertions.catchThrowable;
 
 import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
@@ -10,35 +10,40 @@ import jakarta.persistence.Id;
 import jakarta.persistence.LockModeType;
 import jakarta.persistence.PersistenceContext;
 import jakarta.persistence.Table;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
-import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.regex.Pattern;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
+import org.springframework.amqp.rabbit.annotation.RabbitListener;
+import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.annotation.Bean;
-import org.springframework.dao.DataIntegrityViolationException;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
 import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
-import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
-import org.springframework.util.function.ThrowingConsumer;
 
-/** JPA services that each had their own persistence context. One test has all cases, because JPA starts slowly. */
+/**
+ * The guide's two remedies for a listener without {@code @Transactional}. Each adds a bonus of 1 to
+ * an account, while another transaction adds 10 after the listener's first read.
+ */
 class JpaServicesTest extends WithBroker<RabbitBroker> {
-    private int sent;
-
     JpaServicesTest() throws Exception {
         super(new RabbitBroker());
     }
 
     @Entity
-    @Table(name = "balances")
-    static class Balance {
+    @Table(name = "accounts")
+    static class Account {
         @Id
-        int id;
-        int amount;
+        String customer;
+        int balance;
     }
 
     static class Jpa {
@@ -47,7 +52,7 @@ class JpaServicesTest extends WithBroker<RabbitBroker> {
             var factory = new LocalContainerEntityManagerFactoryBean();
             factory.setDataSource(source);
             factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
-            factory.setManagedTypes(PersistenceManagedTypes.of(Balance.class.getName()));
+            factory.setManagedTypes(PersistenceManagedTypes.of(Account.class.getName()));
             return factory;
         }
 
@@ -57,122 +62,171 @@ class JpaServicesTest extends WithBroker<RabbitBroker> {
         }
     }
 
-    static class Bank {
+    /** The step between the two services, which gives the test its turn. */
+    static class Screening extends Scripted {
+        void check(Account account) {
+            script.action.accept(account.customer);
+        }
+    }
+
+    static class Accounts {
         @PersistenceContext
         EntityManager entities;
 
         @Transactional(readOnly = true)
-        public Balance find() {
-            return entities.find(Balance.class, 1);
+        public Account find(String customer) {
+            return entities.find(Account.class, customer);
         }
 
-        @Transactional(readOnly = true)
-        public int read() {
-            return find().amount;
+        // In the service Accounts:
+        @Transactional
+        public Account findAndLock(String customer) {
+            return entities.find(Account.class, customer, LockModeType.PESSIMISTIC_WRITE);
         }
 
         @Transactional
-        public void credit(int amount) {
-            entities.find(Balance.class, 1, LockModeType.PESSIMISTIC_WRITE).amount += amount;
+        public void addBonus(String customer) {
+            findAndLock(customer).balance += 1;
         }
+    }
 
-        @Transactional(readOnly = true)
-        public int preview() {
-            return ++find().amount;
+    static class History {
+        @Autowired
+        JdbcTemplate jdbc;
+
+        @Transactional
+        public void recordBonus(String customer) {
+            jdbc.update("INSERT INTO ledger (body) VALUES (?)", customer);
         }
+    }
 
-        public Balance findWithoutTransaction() {
-            return find();
+    static class Bonuses {
+        @Autowired
+        Accounts accounts;
+        @Autowired
+        Screening screening;
+        @Autowired
+        History history;
+    }
+
+    static class LocksAtTheFirstRead extends Bonuses {
+        @RabbitListener(queues = "${bonuses.queue}")
+        @Once(consumer = "bonuses", key = "#customer")
+        @Transactional
+        public void welcome(String customer) {
+            Account account = accounts.findAndLock(customer); // A later lock would not reload it.
+            screening.check(account);
+            accounts.addBonus(customer);
+            history.recordBonus(customer);
         }
+    }
 
-        @Transactional(propagation = Propagation.REQUIRES_NEW)
-        public void audit() { }
+    static class OnlyAnnotated extends Bonuses {
+        @RabbitListener(queues = "${bonuses.queue}")
+        @Once(consumer = "bonuses", key = "#customer")
+        @Transactional
+        public void welcome(String customer) {
+            Account account = accounts.find(customer);
+            screening.check(account);
+            accounts.addBonus(customer);
+            history.recordBonus(customer);
+        }
+    }
+
+    static class KeepsSeparateTransactions extends Bonuses {
+        @RabbitListener(queues = "${bonuses.queue}")
+        public void welcome(String customer) {
+            Account account = accounts.find(customer);
+            screening.check(account);
+            accounts.addBonus(customer);
+            history.recordBonus(customer);
+        }
+    }
+
+    static class AccountsWithInbox extends Accounts {
+        @Autowired
+        Inbox inbox;
+
+        @Override
+        // In the service Accounts:
+        @Transactional
+        public void addBonus(String customer) {
+            inbox.once("bonus-balances", customer, customer.getBytes(UTF_8), () -> {
+                Account account = entities.find(Account.class, customer, LockModeType.PESSIMISTIC_WRITE);
+                account.balance += 1;
+            });
+        }
+    }
+
+    static class HistoryWithInbox extends History {
+        @Autowired
+        Inbox inbox;
+
+        @Override
+        // In the service History:
+        @Transactional
+        public void recordBonus(String customer) {
+            inbox.once("bonus-history", customer, customer.getBytes(UTF_8),
+                    () -> jdbc.update("INSERT INTO ledger (body) VALUES (?)", customer));
+        }
     }
 
     @BeforeEach
-    void createAccount() {
-        database.execute("CREATE TABLE balances (id int PRIMARY KEY, amount int CHECK (amount >= 0))");
-        database.execute("INSERT INTO balances VALUES (1, 0)");
-    }
-
-    private int balanceAfter(ThrowingConsumer<String> listener) throws Exception {
-        database.update("UPDATE balances SET amount = 0");
-        script.action = listener;
-        send("m" + ++sent);
-        awaitCount("applied", sent);
-        return database.queryForObject("SELECT amount FROM balances", Integer.class);
+    void createAccounts() {
+        database.execute("CREATE TABLE accounts (customer text PRIMARY KEY, balance int)");
+        database.execute("INSERT INTO accounts VALUES ('first', 0), ('last', 0)");
     }
 
     @Test
-    void eachServiceFlushesAndStartsWithoutStaleEntities() throws Exception {
-        start(List.of(ServiceLayerTest.Bare.class, Jpa.class, Bank.class), "kvonce.retry.max-attempts=1");
-        Bank bank = app.getBean(Bank.class);
-        assertThat(balanceAfter(body -> {
-            bank.read();
-            database.update("UPDATE balances SET amount = amount + 1");
-            bank.credit(10);
-        })).as("a concurrent credit").isEqualTo(11);
-        assertThat(balanceAfter(body -> {
-            bank.credit(10);
-            script.jdbc.update("UPDATE balances SET amount = amount - 1");
-            bank.audit();
-        })).as("a fee through JDBC").isEqualTo(9);
-        awaitLog("Bank.audit leaves the listener's transaction");
-        assertThat(balanceAfter(body -> {
-            Balance held = bank.find();
-            bank.credit(10);
-            held.amount++;
-        })).as("a change to a managed entity").isEqualTo(11);
-        awaitLog("Bank.credit sees the JPA entities that earlier calls have loaded");
-        awaitLog("if it needs no fresh data, add @Transactional to the listener");
-        balanceAfter(body -> bank.preview());
-        awaitLog("Bank.preview is readOnly, but its changes");
-
-        script.action = body -> {
-            assertThat(catchThrowable(() -> bank.credit(-100))).isInstanceOf(DataIntegrityViolationException.class);
-            script.jdbc.update("INSERT INTO ledger (body) VALUES ('declined')");
-        };
-        send("overdraft");
-        assertThat(awaitLetters("HANDLER_FAILED").get(0).headers().get("kvonce-reason"))
-                .contains("caught DataIntegrityViolationException from Bank.credit", "check for the conflict");
-
-        assertThat(balanceAfter(body -> {
-            bank.read();
-            Balance held = bank.findWithoutTransaction();
-            bank.credit(10);
-            held.amount++;
-        })).as("an unsaved change, which the service's change hides").isEqualTo(10);
-        awaitLog("the starter cannot tell whether every change is stored");
-
-        script.action = body -> {
-            bank.read();
-            Balance held = bank.findWithoutTransaction();
-            bank.read();
-            held.amount++;
-        };
-        send("detached");
-        awaitLog("it changes a JPA entity that was detached between two services; add @Transactional");
-        awaitHealth("DOWN");
-    }
-
-    record Order(String id, List<Line> lines, Map<String, Integer> taxes, byte[] signature) {
-    }
-
-    static class Line {
-        long cents;
-    }
-
-    record Holder(List<Balance> balances) {
-    }
-
-    record Anything(Object value) {
+    void separateTransactionsKeepAConcurrentDeposit() throws Exception {
+        startBank(KeepsSeparateTransactions.class, AccountsWithInbox.class, HistoryWithInbox.class);
+        assertThat(balanceAfterBonusAndDeposit()).isEqualTo(11);
     }
 
     @Test
-    void tellsPlainValuesFromPossibleEntities() {
-        assertThat(List.of("text", 1, new Line(), new Order("", List.of(), Map.of(), new byte[0])))
-                .allMatch(PlainValues::isPlain);
-        assertThat(List.of(new Balance(), new Holder(List.of()), new Anything(""), List.of(""), new Balance[0]))
-                .noneMatch(PlainValues::isPlain);
+    void lockAtTheFirstReadKeepsAConcurrentDeposit() throws Exception {
+        startBank(LocksAtTheFirstRead.class, Accounts.class, History.class);
+        assertThat(balanceAfterBonusAndDeposit()).isEqualTo(11);
+    }
+
+    /** This is the loss that the startup error describes. It also shows that the other tests have a race. */
+    @Test
+    void annotationAloneLosesAConcurrentDeposit() throws Exception {
+        startBank(OnlyAnnotated.class, Accounts.class, History.class);
+        assertThat(balanceAfterBonusAndDeposit()).isEqualTo(1);
+    }
+
+    private void startBank(Class<?> listener, Class<?> accounts, Class<?> history) {
+        start(List.of(listener, accounts, history, Screening.class, Jpa.class), "bonuses.queue=" + name);
+    }
+
+    private int balanceAfterBonusAndDeposit() throws Exception {
+        CompletableFuture<Integer> deposit = new CompletableFuture<>();
+        script.action = customer -> {
+            script.repair();
+            deposit.completeAsync(
+                    () -> database.update("UPDATE accounts SET balance = balance + 10 WHERE customer = 'first'"));
+            eventually(() -> assertThat(deposit.isDone() || someoneWaitsForALock()).isTrue());
+        };
+        send("first", "first", "last");
+        awaitLedger("first", "last");
+        eventually(() -> assertThat(deposit).isCompletedWithValue(1));
+        return database.queryForObject("SELECT balance FROM accounts WHERE customer = 'first'", Integer.class);
+    }
+
+    private boolean someoneWaitsForALock() {
+        String waiters = "SELECT pid FROM pg_stat_activity WHERE datname = ? AND wait_event_type = 'Lock'";
+        return !database.queryForList(waiters, name).isEmpty();
+    }
+
+    @Test
+    void guideQuotesBothRemedies() throws IOException {
+        String source = Files.readString(Path.of("src/test/java/io/kvonce/spring/JpaServicesTest.java"));
+        String guide = Files.readString(Path.of("../../../docs/sql/spring-inbox.md"));
+        List<String> methods = Pattern.compile("(?ms)^<!-- test: remedies -->\n```java\n(.*?)^```$")
+                .matcher(guide).results()
+                .flatMap(block -> Pattern.compile("\n\n").splitAsStream(block.group(1)))
+                .toList();
+        assertThat(methods).hasSize(5).allSatisfy(method -> assertThat(source).containsIgnoringWhitespaces(method));
     }
 }

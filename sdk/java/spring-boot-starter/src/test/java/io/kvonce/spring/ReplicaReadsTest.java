@@ -49,15 +49,6 @@ class ReplicaReadsTest extends WithBroker<KafkaBroker> {
         }
     }
 
-    static class TransactionalListener extends Scripted {
-        @KafkaListener(id = "${test.name}", topics = "${test.name}")
-        @Once(consumer = "${test.name}", key = KEY)
-        @Transactional
-        public void on(String body) throws Exception {
-            script.run(body);
-        }
-    }
-
     @BeforeEach
     void createOther() {
         connect("postgres").execute("CREATE DATABASE " + name + "b");
@@ -69,8 +60,8 @@ class ReplicaReadsTest extends WithBroker<KafkaBroker> {
     }
 
     /** Delivers a message to a listener that writes before and after it runs the work for the other target. */
-    private void deliver(Class<?> listener, Runnable work, String... properties) throws Exception {
-        start(List.of(listener, Service.class, Tenants.class),
+    private void deliver(Runnable work, String... properties) throws Exception {
+        start(List.of(Listener.class, Service.class, Tenants.class),
                 StringUtils.addStringToArray(properties, "test.nested=true"));
         service = app.getBean(Service.class);
         script.action = body -> {
@@ -86,7 +77,7 @@ class ReplicaReadsTest extends WithBroker<KafkaBroker> {
     }
 
     private void assertStops(Runnable work, String... properties) throws Exception {
-        deliver(Listener.class, work, properties);
+        deliver(work, properties);
         awaitLog("is meant for another tenant");
         awaitHealth("DOWN");
         awaitLedger();
@@ -101,10 +92,9 @@ class ReplicaReadsTest extends WithBroker<KafkaBroker> {
         script.jdbc.batchUpdate(INSERT, INSERT);
     }
 
-    @ParameterizedTest
-    @ValueSource(classes = {Listener.class, TransactionalListener.class})
-    void runsReadersBetweenTheListenersWrites(Class<?> listener) throws Exception {
-        deliver(listener, () -> {
+    @Test
+    void runsReadersBetweenTheListenersWrites() throws Exception {
+        deliver(() -> {
             service.call(this::read);
             service.call(() -> service.call(this::read));
         });
@@ -116,8 +106,7 @@ class ReplicaReadsTest extends WithBroker<KafkaBroker> {
     @ValueSource(strings = {"SELECT 1 / 0", "SELECT pg_terminate_backend(pg_backend_pid())"})
     void retriesAfterAReadFails(String query) throws Exception {
         AtomicBoolean failed = new AtomicBoolean();
-        deliver(Listener.class,
-                () -> service.call(() -> script.jdbc.execute(failed.getAndSet(true) ? "SELECT 1" : query)));
+        deliver(() -> service.call(() -> script.jdbc.execute(failed.getAndSet(true) ? "SELECT 1" : query)));
         awaitLedger("before", "after");
     }
 
@@ -133,7 +122,7 @@ class ReplicaReadsTest extends WithBroker<KafkaBroker> {
 
     @Test
     void discardsChangesThatReadOnlyModePermits() throws Exception {
-        deliver(Listener.class, () -> {
+        deliver(() -> {
             Tenants.CURRENT.set("a");
             script.jdbc.execute("CREATE TEMPORARY TABLE scratch (body text)");
             Tenants.CURRENT.set("b");
@@ -186,7 +175,7 @@ class ReplicaReadsTest extends WithBroker<KafkaBroker> {
 
     @Test
     void allowsWritesIfAMismatchOnlyWarns() throws Exception {
-        deliver(Listener.class, () -> service.call(this::write), "kvonce.sql.on-mismatch=warn");
+        deliver(() -> service.call(this::write), "kvonce.sql.on-mismatch=warn");
         awaitLedger("before", "written", "written", "after");
     }
 }

@@ -106,7 +106,6 @@ class SeparateTransactionsTest extends WithBroker<RabbitBroker> {
         awaitLedger("a", "booked", "b", "booked");
         assertThat(warnings(log)).singleElement().asString()
                 .contains("Bare.on: Ledger.book", "name that manager in the listener's @Transactional");
-        assertThat(log.getAll()).contains("unless they use REQUIRES_NEW, NOT_SUPPORTED or another transaction manager");
     }
 
     @Test

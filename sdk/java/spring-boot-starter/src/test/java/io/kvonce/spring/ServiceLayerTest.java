@@ -11,7 +11,6 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
-import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.context.annotation.Bean;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.support.JdbcTransactionManager;
@@ -121,10 +120,8 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
     }
 
     @Test
-    void leavesNewTransactionsAloneAndWarnsOfALostTimeout(CapturedOutput log) throws Exception {
+    void leavesNewTransactionsAloneAndWarnsOfALostTimeout() throws Exception {
         start(List.of(Bare.class, Accounts.class));
-        assertThat(log.getAll().lines()).filteredOn(line -> line.contains("Bare.on: it has no @Transactional"))
-                .singleElement().asString().contains("WARN", "Inbox.once in each service that writes");
         script.action = body -> {
             accounts().separately(accounts()::credit);
             accounts().read();
@@ -143,10 +140,9 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         awaitLog("Bare.on: Accounts.credit asks for SERIALIZABLE");
     }
 
-    @ParameterizedTest
-    @ValueSource(classes = {Bare.class, RabbitTest.Plain.class})
-    void namesTheCaughtExceptionThatPreventsTheCommit(Class<?> listener) throws Exception {
-        start(List.of(listener, Accounts.class), "kvonce.retry.max-attempts=1");
+    @Test
+    void namesTheCaughtExceptionThatPreventsTheCommit() throws Exception {
+        start(List.of(Bare.class, Accounts.class), "kvonce.retry.max-attempts=1");
         script.action = body -> catchThrowable(accounts()::debit);
         send("a");
         assertThat(awaitLetters("HANDLER_FAILED").get(0).headers().get("kvonce-reason"))

@@ -296,7 +296,7 @@ def watch_cleanup(monkeypatch, recipes_inbox):
     return has_cleaned
 
 
-async def test_the_recipe(monkeypatch, caplog):
+async def test_the_recipe(monkeypatch):
     monkeypatch.setenv("DATABASE_URL", "postgresql+asyncpg://")
     column("CREATE DATABASE recipe")  # TypeScript's recipes use the same table at the same time.
     monkeypatch.setenv("PGDATABASE", "recipe")
@@ -315,11 +315,13 @@ async def test_the_recipe(monkeypatch, caplog):
     with pytest.raises(kvonce.KvonceError, match="UNCERTAIN"):
         await async_ledger.receive(b'{"id": "1", "cents": 5}')
     assert len(commits) == 2
-    assert "open transaction" not in caplog.text
     async with async_ledger.engine.connect() as connection:
-        await connection.exec_driver_sql("UPDATE debits SET cents = 5")
+        await connection.exec_driver_sql("SELECT cents FROM debits")
         await async_ledger.inbox.check_async(connection)
-    assert "check commits the open transaction" in caplog.text
+        await connection.exec_driver_sql("UPDATE debits SET cents = 7")
+        with pytest.raises(kvonce.InvalidArgumentError, match="check would commit the open transaction"):
+            await async_ledger.inbox.check_async(connection)
+    assert column("SELECT cents FROM debits") == [5]
     scoped = async_scoped_session(async_sessionmaker(async_ledger.engine), asyncio.current_task)
     assert await async_ledger.inbox.once_async(scoped, "2", lambda session: session is scoped)
     await scoped.remove()

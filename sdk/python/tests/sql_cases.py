@@ -508,21 +508,54 @@ def test_unreadable_durability_settings_are_ignored(db, caplog):
     assert (caplog.text.count("a crash can lose"), db.effects()) == (0, [1])
 
 
-def test_committing_the_callers_work_is_logged(db, caplog):
+def committing_calls(db):
     inbox = db.new_inbox()
-    for call in (inbox.cleanup, inbox.check, inbox.create_schema, new_outbox(db).status):
-        caplog.clear()
+    return inbox.cleanup, inbox.check, inbox.create_schema, new_outbox(db).status, lambda c: inbox.import_keys(c, ["k"])
+
+
+@only("psycopg", "psycopg2", "pymysql", "sqlite3")
+def test_a_call_that_would_commit_the_callers_work_is_rejected(db):
+    for call in committing_calls(db):
         with db.connect() as connection:
-            call(connection)
-            call(connection)
-        assert "open transaction" not in caplog.text
-        for _ in range(2):
-            with contextlib.suppress(ZeroDivisionError), db.transaction() as connection:
-                db.effect(1)(connection)
+            db.effect(1)(connection)
+            with pytest.raises(kvonce.InvalidArgumentError, match="commit first"):
                 call(connection)
-                raise ZeroDivisionError
-        assert caplog.text.count(f"{call.__name__} commits the open transaction") == (0 if db.is_django else 1)
-    assert len(db.effects()) == (0 if db.is_django else 8)
+            assert db.effects() == []
+            connection.commit()
+        assert db.effects() == [1]
+        db.execute("DELETE FROM {}_effects")
+
+
+@only("psycopg", "psycopg2", "pymysql", "sqlite3")
+def test_a_connections_initial_statement_is_not_the_callers_work(db):
+    setting = {
+        "postgres": "SET TIME ZONE 'UTC'",
+        "mysql": "SET time_zone = '+00:00'",
+        "sqlite": "PRAGMA cache_size = 9",
+    }
+    for call in committing_calls(db):
+        with db.connect() as connection:
+            execute(connection, setting[db.dialect])
+            execute(connection, "SELECT 1")
+            call(connection)
+            call(connection)
+
+
+@only("pymysql")
+def test_a_transaction_that_pymysql_has_missed_is_found(db):
+    with db.connect() as connection:
+        execute(connection, f"SELECT n FROM {db.prefix}_effects FOR UPDATE")  # Rows do not update its status.
+        with pytest.raises(kvonce.InvalidArgumentError, match="open transaction"):
+            db.inbox.check(connection)
+
+
+@only("django-postgres", "django-sqlite")
+def test_a_check_joins_djangos_transaction(db):
+    with contextlib.suppress(ZeroDivisionError), db.transaction() as connection:
+        db.effect(1)(connection)
+        db.new_inbox().check(connection)
+        raise ZeroDivisionError
+    assert db.effects() == []
 
 
 def test_a_raw_fingerprint_has_a_limit():
@@ -586,6 +619,7 @@ def test_cleanup_follows_each_rows_retention(db, monkeypatch):
     assert outlives > 13 * 86_400_000
 
 
+@only("django-postgres", "django-mysql", "django-sqlite")
 def test_cleanup_in_a_transaction(db):
     brief = db.new_inbox(retention=0.001)
     db.deliver("k", 1, brief)
@@ -672,6 +706,7 @@ def test_create_schema_ignores_tables_later_on_the_search_path(db):
     db.deliver("k", 1)
     with db.connect() as connection:
         execute(connection, "CREATE SCHEMA py_tenant; SET search_path = py_tenant, public")
+        connection.commit()
         db.inbox.create_schema(connection)
         assert db.inbox.once(connection, "k", lambda _: 2) == 2
 
@@ -804,16 +839,18 @@ def test_a_sqlalchemy_connection(db, engine):
 
 @only(*ENGINES)
 @pytest.mark.parametrize("flush", [False, True])
-def test_committing_a_sessions_work_is_logged(db, engine, caplog, flush):
+def test_a_call_that_would_commit_a_sessions_work_is_rejected(db, engine, flush):
     inbox = db.new_inbox()
     with contextlib.closing(orm.scoped_session(orm.sessionmaker(engine))) as session:
         inbox.check(session)
-        assert "open transaction" not in caplog.text
         add_effect(db)(1)(session)
         if flush:
             session.flush()
-        inbox.check(session)
-    assert (caplog.text.count("check commits the open transaction"), db.effects()) == (1, [1])
+        with pytest.raises(kvonce.InvalidArgumentError, match="check would commit the open transaction"):
+            inbox.check(session)
+        assert db.effects() == []
+        session.commit()
+    assert db.effects() == [1]
 
 
 @only(*ENGINES)

@@ -11,6 +11,7 @@ from .._encoding import Data, Duration, to_bytes, to_integer, to_seconds
 from .._errors import invalid
 from .._outbox_event import OutboxEvent, OutboxStatus, check_event, check_text, without_invalid_trace_headers
 from .._sql.async_session import AsyncSqlConnection, run_async, to_async_connection
+from .._sql.callers_work import require_no_work
 from .._sql.commit import refuse_commit
 from .._sql.session import Session, SqlAlchemyConnection, SqlConnection, Work, run_blocking
 from .._sql.tables import SqlDialect, SqlTables
@@ -187,7 +188,7 @@ class SqlOutbox(SqlTables):
         return False
 
     async def _status(self, session: Session) -> OutboxStatus:
-        self._warn_of_commit(session, "status")
+        await require_no_work(session, self._dialect, "status")
         async with session.transaction():
             return await self._rows.status(session)
 

@@ -28,6 +28,7 @@ from .._nesting import Nesting, handler_error, mark_handled
 from .._result import Codec, Serializer
 from .._sql_import import ImportReport
 from .async_session import AsyncSqlConnection, run_async
+from .callers_work import require_no_work
 from .cleanup import clean_table
 from .key_import import KeyImport, Keys, enclosed, iterate, require_no_stream
 from .retention import RetentionRaise, extensions_for
@@ -232,7 +233,7 @@ class SqlInbox(SqlTables):
         await require_no_stream(session, keys)
         if session.is_in_block():
             raise enclosed()
-        self._warn_of_commit(session, "import_keys")
+        await require_no_work(session, self._dialect, "import_keys")
         job = KeyImport(session, self._dialect, self._sql, self._identify, result, self._retention_ms)
         async with job.explain_errors():
             async with session.transaction():
@@ -246,7 +247,7 @@ class SqlInbox(SqlTables):
         return _row_id(self._consumer, name), self._consumer, name
 
     async def _cleanup(self, session: Session) -> int:
-        self._warn_of_commit(session, "cleanup")
+        await require_no_work(session, self._dialect, "cleanup")
         async with session.transaction():
             if not self._checked:
                 await self._check(session)

@@ -113,13 +113,16 @@ class Session:
     def transaction(self) -> AbstractAsyncContextManager[None]:
         return self._atomic() if self._is_django else self._transaction()
 
-    def would_commit_callers_work(self) -> bool:
-        """Report whether `transaction` would commit a transaction that the caller has begun."""
-        if not self._is_sqlalchemy:
-            return not self._is_django and _in_transaction(self._connection)
-        if has_unflushed_objects(self._connection):
-            return True
-        return has_begun(self._connection) and _in_transaction(self._cursor.connection().connection.driver_connection)
+    def has_unflushed_objects(self) -> bool:
+        return self._is_sqlalchemy and has_unflushed_objects(self._connection)
+
+    def may_have_transaction(self) -> bool:
+        """Report whether `transaction` could commit one that the caller has begun. With Django, it joins that."""
+        return has_begun(self._connection) if self._is_sqlalchemy else not self._is_django
+
+    def driver_reports_transaction(self) -> bool:
+        driver = self._cursor.connection().connection.driver_connection if self._is_sqlalchemy else self._connection
+        return _in_transaction(driver)
 
     def is_enclosed(self) -> bool:
         """After `transaction`, report whether its work still depends on the commit of an outer one."""

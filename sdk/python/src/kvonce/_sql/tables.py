@@ -10,6 +10,7 @@ from typing import Any, ClassVar, Literal
 from .._encoding import to_bytes
 from .._errors import AuthError, InvalidArgumentError, invalid
 from .async_session import AsyncSqlConnection, run_async
+from .callers_work import require_no_work
 from .schemas import apply_names, check_schema, in_schema, other_schemas, quote
 from .session import Session, SqlAlchemyConnection, SqlConnection, describe, run_blocking
 from .watcher import start_watcher
@@ -20,7 +21,6 @@ _DIALECT_ALIASES = {"postgresql": "postgres", "mariadb": "mysql"}  # as in SQLAl
 _log = logging.getLogger("kvonce")
 
 _NOT_DURABLE = "a crash can lose committed messages, because the database does not sync each commit; set %s"
-_COMMITS = "%s commits the open transaction, including your own changes; commit first, or pass another connection"
 _ELSEWHERE = (
     "creating empty %s tables, although they exist in schema %s; "
     "unless you need separate tables, as for a tenant, name that schema with the option schema"
@@ -97,7 +97,7 @@ class SqlTables(ABC):
         await run_async(connection, self._dialect, self._check_and_commit)
 
     async def _create_schema(self, session: Session) -> None:
-        self._warn_of_commit(session, "create_schema")
+        await require_no_work(session, self._dialect, "create_schema")
         if self._dialect == "postgres":
             # Concurrent CREATE TABLE IF NOT EXISTS statements can fail, and asyncpg takes one statement at a time.
             statements = [f"DO $$ BEGIN PERFORM pg_advisory_xact_lock(7742362191276172133);\n{self.schema()}\nEND $$"]
@@ -135,13 +135,8 @@ class SqlTables(ABC):
         has_citus = self._dialect == "postgres" and await session.number(self._sql["has_citus"]) > 0
         return has_citus and await session.number(self._sql[name]) > 0
 
-    def _warn_of_commit(self, session: Session, call: str) -> None:
-        if call not in self._warned_calls and session.would_commit_callers_work():
-            self._warned_calls.add(call)
-            _log.warning(_COMMITS, call)
-
     async def _check_and_commit(self, session: Session) -> None:
-        self._warn_of_commit(session, "check")
+        await require_no_work(session, self._dialect, "check")
         async with session.transaction():
             await self._check(session)
 

@@ -241,8 +241,10 @@ public final class Client implements AutoCloseable {
 
     /**
      * Runs the handler on this thread unless the message is complete, and renews its lease meanwhile.
-     * <b>Never call it inside a database transaction</b>, which could still fail after the cluster
-     * has recorded the message. Use {@link SqlInbox} for that.
+     * <b>The handler must not write in its caller's database transaction</b>, which could still fail
+     * after the cluster has recorded the message. Use {@link SqlInbox} for that. Inside a Spring
+     * transaction that can roll back, the call fails with {@code INVALID_ARGUMENT} unless it has
+     * {@link OnceOptions#withoutDatabaseWrites}.
      *
      * @throws E what the handler throws. A {@code KvonceException} of another call becomes the cause
      *     of {@code HANDLER_FAILED}. See also {@link NotSent}, {@link GiveUp} and {@link Declined}.

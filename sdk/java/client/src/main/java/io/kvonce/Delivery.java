@@ -55,7 +55,7 @@ final class Delivery {
     <T, E extends Throwable> Receipt<T> once(Serializer<T> serializer, Client.ResultHandler<T, E> handler) throws E {
         Objects.requireNonNull(serializer, "serializer"); // Failing later would settle the message.
         Objects.requireNonNull(handler, "handler");
-        SpringTransactions.warnIfOpen(new String(consumer, UTF_8));
+        requireNoTransaction();
         Begun begun;
         try {
             begun = acquire();
@@ -63,6 +63,15 @@ final class Delivery {
             return staleOrThrow(e);
         }
         return begun.grant == null ? begun.decision.replay(serializer) : begun.grant.run(serializer, handler);
+    }
+
+    private void requireNoTransaction() {
+        if (options.mayWrite && SpringTransactions.canUndoWrites()) {
+            throw KvonceException.invalid("once() for consumer " + Bytes.label(new String(consumer, UTF_8))
+                    + " cannot run inside its caller's Spring transaction, because a rollback would not undo the "
+                    + "cluster's record; use the SQL inbox (SqlInbox), or begin the transaction inside the handler. "
+                    + "If the handler only calls another system, pass OnceOptions.withoutDatabaseWrites()");
+        }
     }
 
     private static <T> Receipt<T> staleOrThrow(KvonceException error) {

@@ -1,6 +1,5 @@
 package io.kvonce;
 
-import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
@@ -9,7 +8,6 @@ import java.sql.Statement;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
-import java.util.concurrent.atomic.AtomicBoolean;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
@@ -17,9 +15,6 @@ import org.jspecify.annotations.Nullable;
 record Jdbc(Connection connection, int timeoutSeconds) {
     private static final int STATEMENT_TIMEOUT_SECONDS = 20;
     private static final int NETWORK_TIMEOUT_MILLIS = 30_000;
-    private static final String SHARED = "the DataSource returned the connection of an open transaction, which this "
-            + "call %s; call it outside the transaction, or pass the pool itself";
-    private static final AtomicBoolean WARNED = new AtomicBoolean();
 
     /** A function that uses JDBC. */
     interface Step<A, R> {
@@ -30,26 +25,12 @@ record Jdbc(Connection connection, int timeoutSeconds) {
     static <R> R transact(DataSource source, Dialect dialect, Step<Jdbc, R> step) {
         return borrow(source, dialect, false, jdbc -> {
             if (dialect != Dialect.SQLITE) {
-                jdbc.begin(dialect);
+                jdbc.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
             }
             R result = step.apply(jdbc);
             jdbc.connection.commit();
             return result;
         });
-    }
-
-    /** MySQL rejects the statement in an open transaction. PostgreSQL is asked in the same round trip. */
-    private void begin(Dialect dialect) throws SQLException {
-        String probe = dialect == Dialect.POSTGRES ? "; SELECT 1 WHERE txid_current_if_assigned() IS NOT NULL" : "";
-        try (Statement statement = connection.createStatement()) {
-            statement.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED" + probe);
-            if (statement.getMoreResults() && statement.getResultSet().next() && !WARNED.getAndSet(true)) {
-                System.getLogger("io.kvonce").log(Level.WARNING, SHARED.formatted("commits"));
-            }
-        } catch (SQLException e) {
-            throw "25001".equals(e.getSQLState())
-                    ? new SQLException(SHARED.formatted("rolls back"), e.getSQLState(), e.getErrorCode(), e) : e;
-        }
     }
 
     /** Runs a step whose statements commit one by one, so a frozen process holds no lock. */
@@ -63,7 +44,7 @@ record Jdbc(Connection connection, int timeoutSeconds) {
             dialect.check(connection);
             boolean oldAutoCommit = connection.getAutoCommit();
             int oldTimeout = connection.getNetworkTimeout();
-            configure(connection, autoCommit, NETWORK_TIMEOUT_MILLIS);
+            prepare(connection, dialect, autoCommit, oldTimeout);
             R result;
             try {
                 result = step.apply(new Jdbc(connection, STATEMENT_TIMEOUT_SECONDS));
@@ -85,6 +66,19 @@ record Jdbc(Connection connection, int timeoutSeconds) {
         } catch (SQLException e) {
             throw dialect.translate(e);
         }
+    }
+
+    /** Turning auto-commit on commits, so the check comes first. */
+    private static void prepare(Connection connection, Dialect dialect, boolean autoCommit, int oldTimeout)
+            throws SQLException {
+        connection.setNetworkTimeout(Runnable::run, NETWORK_TIMEOUT_MILLIS);
+        try {
+            BorrowedConnection.requireIdle(connection, dialect);
+        } catch (KvonceException e) {
+            connection.setNetworkTimeout(Runnable::run, oldTimeout); // Its owner continues to use it.
+            throw e;
+        }
+        connection.setAutoCommit(autoCommit);
     }
 
     private static void configure(Connection connection, boolean autoCommit, int timeoutMillis) throws SQLException {

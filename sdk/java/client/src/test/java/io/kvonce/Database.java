@@ -52,11 +52,6 @@ abstract class Database {
         assertTrue(threads.awaitTermination(2, TimeUnit.MINUTES));
     }
 
-    DataSource sourceOf(Connection connection) {
-        Class<?>[] types = {DataSource.class};
-        return (DataSource) Proxy.newProxyInstance(getClass().getClassLoader(), types, (p, m, args) -> connection);
-    }
-
     Connection begin() throws SQLException {
         Connection connection = DriverManager.getConnection(url);
         connection.setAutoCommit(false);

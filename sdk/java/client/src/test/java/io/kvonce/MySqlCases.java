@@ -2,14 +2,13 @@ package io.kvonce;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.sql.SQLException;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
 /** Only the conformance suite runs these tests, because they need MariaDB. */
-class MySqlCases extends Database {
+class MySqlCases extends ServerCases {
     @Test
     void handlersSwitchOfTheDatabaseIsUndone() throws SQLException {
         SqlInbox inbox = SqlInbox.of(dialect, "debits").withTablePrefix(prefix);
@@ -24,16 +23,5 @@ class MySqlCases extends Database {
             assertEquals(original, new Jdbc(tx, 0).row("SELECT DATABASE()", row -> row.getString(1)));
             assertEquals(original, tx.getCatalog());
         }
-    }
-
-    @Test
-    void connectionOfAnOpenTransactionIsRejected() throws SQLException {
-        SqlOutbox outbox = SqlOutbox.of(dialect, "events").withTablePrefix(prefix);
-        outbox.createSchema(source);
-        outbox.check(sourceOf(begin()));
-        outbox.add(tx, Event.of("a", "orders", ""));
-        String text = assertThrows(KvonceException.class, () -> outbox.check(sourceOf(tx))).getMessage();
-        assertTrue(text.contains("open transaction"), text);
-        assertEquals(0, count("$_events"));
     }
 }

@@ -2,14 +2,13 @@ package io.kvonce;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import java.util.ArrayList;
-import java.util.List;
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.concurrent.CompletableFuture;
-import java.util.logging.Logger;
 import org.junit.jupiter.api.Test;
 
 /** Only the conformance suite runs these tests, because they need PostgreSQL. */
-class PostgresCases extends Database {
+class PostgresCases extends ServerCases {
     /** The trigger fails the commit of the relay's write, as the loss of a primary would. */
     @Test
     void relayPublishesOnlyAfterItsReadHasCommittedAWrite() throws Exception {
@@ -29,20 +28,19 @@ class PostgresCases extends Database {
     }
 
     @Test
-    void committingTheCallersChangesCausesAWarning() throws Exception {
+    void changesUnderAStricterIsolationLevelSurviveTheRejection() throws SQLException {
+        tx.setTransactionIsolation(Connection.TRANSACTION_SERIALIZABLE);
+        changesOfAnOpenTransactionAreLeftToItsOwner();
+    }
+
+    /** With auto-commit off, a pool's initial statement leaves a transaction open. */
+    @Test
+    void initialStatementsOfAPoolAreAcceptedAndKept() throws SQLException {
         SqlOutbox outbox = SqlOutbox.of(dialect, "events").withTablePrefix(prefix);
-        List<String> warnings = new ArrayList<>();
-        Logger log = Logger.getLogger("io.kvonce");
-        log.setFilter(line -> line.getMessage().contains("open transaction") && warnings.add(line.getMessage()));
-        try {
-            outbox.createSchema(source);
-            outbox.check(sourceOf(begin())); // A pool may turn auto-commit off.
-            assertEquals(List.of(), warnings);
-            outbox.add(tx, Event.of("a", "orders", ""));
-            outbox.check(sourceOf(tx));
-            assertEquals(1, warnings.size());
-        } finally {
-            log.setFilter(null);
-        }
+        outbox.createSchema(source);
+        tx.setTransactionIsolation(Connection.TRANSACTION_REPEATABLE_READ);
+        execute(tx, "SELECT set_config('application_name', '$', false)");
+        outbox.check(sharing(tx));
+        assertEquals(prefix, new Jdbc(tx, 0).row("SHOW application_name", row -> row.getString(1)));
     }
 }

@@ -7,18 +7,18 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import com.sun.net.httpserver.HttpServer;
 import io.kvonce.Attempt;
 import io.kvonce.Client;
+import io.kvonce.KvonceException;
 import io.kvonce.Message;
 import io.kvonce.OnceOptions;
+import io.kvonce.Outcome;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.ArrayList;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.logging.Logger;
-import java.util.logging.SimpleFormatter;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -35,7 +35,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 /** Tests the cluster's client in a Spring application, with a node that knows every message. */
 class ClientBeanTest {
     private final List<String> authorizations = new CopyOnWriteArrayList<>();
-    private final Logger log = Logger.getLogger("io.kvonce");
+    private final TransactionTemplate transaction = new TransactionTemplate(new EmptyTransactions());
     private HttpServer node;
 
     @SuppressWarnings("serial")
@@ -72,7 +72,6 @@ class ClientBeanTest {
 
     @AfterEach
     void stop() {
-        log.setFilter(null);
         node.stop(0);
     }
 
@@ -101,28 +100,73 @@ class ClientBeanTest {
     }
 
     @Test
-    void warnsOnceInsideATransactionThatCanRollBack() {
-        List<String> warnings = new ArrayList<>();
-        Thread test = Thread.currentThread();
-        log.setFilter(line ->
-                test == Thread.currentThread() && warnings.add(new SimpleFormatter().formatMessage(line)));
-        TransactionTemplate transaction = new TransactionTemplate(new EmptyTransactions());
+    void rejectsOnceInsideATransactionThatCanRollBack() {
+        try (Client client = client(Map.of())) {
+            transaction.executeWithoutResult(status -> {
+                assertRejected(client);
+                afterCommit(() -> { });
+                assertRejected(client);
+                TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+                    @Override
+                    public void beforeCommit(boolean readOnly) {
+                        assertRejected(client);
+                    }
+                });
+            });
+        }
+        assertThat(authorizations).as("requests").isEmpty();
+    }
+
+    @Test
+    void rejectsOnceInATransactionThatAnAfterCommitHookBegins() {
+        try (Client client = client(Map.of())) {
+            Runnable service = () -> transaction.executeWithoutResult(status -> assertRejected(client));
+            transaction.executeWithoutResult(status -> afterCommit(service));
+        }
+    }
+
+    @Test
+    void allowsOnceWhereNoWriteCanRollBack() {
         try (Client client = client(Map.of())) {
             deliver(client, "outside");
             transaction.executeWithoutResult(status -> {
-                deliver(client, "inside");
-                deliver(client, "inside");
+                afterCommit(() -> deliver(client, "committed"));
                 TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
                     @Override
                     public void afterCompletion(int outcome) { // as for @TransactionalEventListener
-                        deliver(client, "afterwards");
+                        deliver(client, "completed");
                     }
                 });
             });
             transaction.setReadOnly(true);
             transaction.executeWithoutResult(status -> deliver(client, "reading"));
         }
-        assertThat(authorizations).hasSize(5);
-        assertThat(warnings).singleElement().asString().contains("consumer inside", "SQL inbox");
+        assertThat(authorizations).as("requests").hasSize(4);
+    }
+
+    @Test
+    void allowsAHandlerWithoutDatabaseWritesInsideATransaction() {
+        OnceOptions options = OnceOptions.defaults().withoutDatabaseWrites().withRerunnable().withMaxAttempts(3)
+                .withLease(Duration.ofMinutes(1)).withWait(Duration.ZERO);
+        try (Client client = client(Map.of())) {
+            transaction.executeWithoutResult(status -> client.once("c", Message.of("m"), options, Attempt::check));
+        }
+        assertThat(authorizations).as("requests").hasSize(1);
+    }
+
+    private static void assertRejected(Client client) {
+        assertThatThrownBy(() -> deliver(client, "inside"))
+                .hasMessageContainingAll("consumer inside", "SQL inbox", "withoutDatabaseWrites")
+                .isInstanceOfSatisfying(KvonceException.class,
+                        error -> assertThat(error.outcome()).isEqualTo(Outcome.NOT_APPLIED));
+    }
+
+    private static void afterCommit(Runnable hook) {
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void afterCommit() {
+                hook.run();
+            }
+        });
     }
 }

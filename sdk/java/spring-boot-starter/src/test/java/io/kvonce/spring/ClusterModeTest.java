@@ -57,6 +57,15 @@ class ClusterModeTest extends WithBroker<RabbitBroker> {
         }
     }
 
+    static class InSql extends Scripted {
+        @RabbitListener(queues = "${test.name}")
+        @Once(consumer = "${test.name}", key = KEY)
+        @Transactional
+        public void on(String body) throws Exception {
+            script.run(body);
+        }
+    }
+
     private static void inbox(String... arguments) throws Exception {
         ProcessBuilder command = new ProcessBuilder(server("KVCLIENT"), "inbox").redirectErrorStream(true);
         command.command().addAll(List.of(arguments));
@@ -233,10 +242,26 @@ class ClusterModeTest extends WithBroker<RabbitBroker> {
     }
 
     @Test
+    void aSqlListenerCallsTheClusterOnlyForAHandlerWithoutWrites() throws Exception {
+        start(InSql.class, CLUSTER, "kvonce.retry.max-attempts=1");
+        Client client = app.getBean(Client.class);
+        OnceOptions plain = OnceOptions.defaults();
+        script.action = body -> {
+            OnceOptions options = body.equals("declared") ? plain.withoutDatabaseWrites() : plain;
+            client.once(name + "-inner", Message.of(body), options, attempt -> script.calls.add("charged " + body));
+        };
+        send("undeclared", "declared");
+        awaitLetters("HANDLER_FAILED");
+        awaitLedger("declared");
+        assertThat(script.calls).containsExactly("undeclared", "declared", "charged declared");
+    }
+
+    @Test
     void endsTheRetriesAfterAnotherCallsDecline() throws Exception {
         start(Rerunnable.class, CLUSTER);
         Client client = app.getBean(Client.class);
-        script.action = body -> client.once(name + "-inner", Message.of(body), OnceOptions.defaults(), attempt -> {
+        OnceOptions options = OnceOptions.defaults().withoutDatabaseWrites();
+        script.action = body -> client.once(name + "-inner", Message.of(body), options, attempt -> {
             throw new Declined("card expired");
         });
         send("a");

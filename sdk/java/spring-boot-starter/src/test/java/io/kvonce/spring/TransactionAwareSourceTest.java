@@ -23,13 +23,12 @@ import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
-import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** Tests the client's calls that commit, with a data source that lends the transaction's connection. */
-class TransactionAwareSourceTest extends Servers {
+class TransactionAwareSourceTest extends OutboxServers {
     private final HikariDataSource pool = new HikariDataSource();
     private final DataSource proxy = new TransactionAwareDataSourceProxy(pool);
     private final TransactionTemplate transaction = new TransactionTemplate(new DataSourceTransactionManager(pool));
@@ -111,16 +110,22 @@ class TransactionAwareSourceTest extends Servers {
     }
 
     @Test
-    void theStarterWorksWithSuchAProxyAsItsDataSource() {
-        start(ProxyAsTheBean.class, "kvonce.sql.create-schema=true", "spring.datasource.hikari.auto-commit=false");
-        assertThat(app.getBean(DataSource.class)).isInstanceOf(TransactionAwareDataSourceProxy.class);
-        TransactionTemplate service = new TransactionTemplate(app.getBean(PlatformTransactionManager.class));
-        for (int delivery = 0; delivery < 2; delivery++) {
-            service.executeWithoutResult(status -> app.getBean(Inbox.class).once(name, Message.of("m"),
-                    () -> script.jdbc.update("INSERT INTO ledger (body) VALUES ('m')")));
+    void theStarterWorksWithSuchAProxyAsItsDataSource() throws Exception {
+        KafkaBroker broker = new KafkaBroker();
+        try {
+            broker.create(name);
+            startOutbox("kafka", List.of(ProxyAsTheBean.class), "spring.datasource.hikari.auto-commit=false");
+            assertThat(app.getBean(DataSource.class)).isInstanceOf(TransactionAwareDataSourceProxy.class);
+            Inbox bean = app.getBean(Inbox.class);
+            for (int delivery = 0; delivery < 2; delivery++) {
+                transact(() -> bean.once(name, Message.of("m"), () -> outbox().add(event("e"))));
+            }
+            app.getBean(InboxTables.class).cleanup();
+            awaitEmptyOutbox();
+            assertThat(broker.read(name)).hasSize(1);
+        } finally {
+            broker.close();
         }
-        app.getBean(InboxTables.class).cleanup();
-        awaitLedger("m");
     }
 
     private List<Runnable> calls(DataSource source) {

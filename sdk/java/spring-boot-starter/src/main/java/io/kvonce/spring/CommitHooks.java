@@ -114,7 +114,8 @@ final class CommitHooks implements TransactionSynchronization {
     private static List<TransactionSynchronization> hooks() {
         return !TransactionSynchronizationManager.isSynchronizationActive() ? List.of()
                 : TransactionSynchronizationManager.getSynchronizations().stream()
-                        .filter(hook -> !(hook instanceof CommitHooks || hook instanceof CallerTransaction)).toList();
+                        .filter(hook -> !(hook instanceof CommitHooks || hook instanceof CallerTransaction))
+                        .filter(hook -> !(hook instanceof JoinableConnection)).toList();
     }
 
     /** Spring's hooks are private classes, so their packages identify them. Most only release resources. */

@@ -114,4 +114,10 @@ final class Database {
     @Nullable ConnectionHolder holder() {
         return TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder bound ? bound : null;
     }
+
+    /** Replaces the holder of this thread's transaction. */
+    void bind(ConnectionHolder holder) {
+        TransactionSynchronizationManager.unbindResourceIfPossible(source);
+        TransactionSynchronizationManager.bindResource(source, holder);
+    }
 }

@@ -10,7 +10,6 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.interceptor.TransactionAttribute;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
  * The transaction that the starter has begun for one attempt. Spring silently ignores the isolation
@@ -44,11 +43,12 @@ final class ListenerTransaction {
         this.plan = plan;
         separateTransactions = new SeparateTransactions(plan);
         connection = holder.getConnection();
-        original = holder;
-        bound = plan.database().routes() ? new CheckedHolder() : holder;
+        boolean isJdbc = plan.manager() instanceof DataSourceTransactionManager;
+        original = isJdbc ? holder : JoinableConnection.replace(plan, holder);
+        bound = plan.database().routes() ? new CheckedHolder() : original;
         tenant = plan.tenant();
         outerTenant = plan.outerTenant();
-        replicaReads = new ReplicaReads(plan, holder, this::reportPossibleWrite);
+        replicaReads = new ReplicaReads(plan, original, this::reportPossibleWrite);
     }
 
     /** Runs the method. A mismatch fails the attempt, even if the method has caught its exception. */
@@ -65,6 +65,9 @@ final class ListenerTransaction {
         }
         if (mismatch != null) {
             throw mismatch;
+        }
+        if (original instanceof JoinableConnection joinable) {
+            joinable.forwardRollbackOnly();
         }
         replicaReads.checkAtCommit();
         checkTenantAtCommit();
@@ -86,8 +89,7 @@ final class ListenerTransaction {
 
     private void rebind(ConnectionHolder holder) {
         if (bound != original) {
-            TransactionSynchronizationManager.unbindResourceIfPossible(plan.database().source);
-            TransactionSynchronizationManager.bindResource(plan.database().source, holder);
+            plan.database().bind(holder);
         }
     }
 
@@ -97,7 +99,7 @@ final class ListenerTransaction {
             return false; // It runs inside a service that has left this transaction.
         }
         separateTransactions.check(participant, manager, wanted);
-        if (manager != plan.manager()) {
+        if (!plan.isSharedWith(manager)) {
             return false;
         }
         boolean joins = JOINING.contains(wanted.getPropagationBehavior());
@@ -172,7 +174,7 @@ final class ListenerTransaction {
     /** Notices JDBC statements outside any {@code @Transactional} method, which join the transaction too. */
     private final class CheckedHolder extends ConnectionHolder {
         CheckedHolder() {
-            super(connection, plan.manager() instanceof DataSourceTransactionManager);
+            super(connection, true);
             setSynchronizedWithTransaction(true);
             if (original.hasTimeout()) {
                 setTimeoutInMillis(original.getTimeToLiveInMillis());

@@ -1,8 +1,6 @@
 package io.kvonce.spring;
 
-import java.util.Set;
 import org.jspecify.annotations.Nullable;
-import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
@@ -19,9 +17,6 @@ final class SeparateTransactions {
     private static final String USE_REQUIRED = "unless that is intended, use the propagation REQUIRED";
     private static final String SIZE_THE_POOL = ". If you keep it, the connection pool must be larger than the "
             + "number of listener threads, or they can deadlock while each waits for a second connection";
-    /** The propagations that begin a transaction if their manager has none. */
-    private static final Set<Integer> BEGINNING = Set.of(TransactionDefinition.PROPAGATION_REQUIRED,
-            TransactionDefinition.PROPAGATION_REQUIRES_NEW, TransactionDefinition.PROPAGATION_NESTED);
 
     private final TransactionPlan plan;
 
@@ -30,7 +25,7 @@ final class SeparateTransactions {
     }
 
     void check(String participant, @Nullable TransactionManager manager, TransactionDefinition wanted) {
-        if (manager == plan.manager()) {
+        if (plan.isSharedWith(manager)) {
             checkPropagation(participant, wanted);
         } else if (manager instanceof PlatformTransactionManager other) {
             checkOtherManager(participant, other, wanted);
@@ -58,25 +53,11 @@ final class SeparateTransactions {
         if (hasTransaction(manager)) {
             // That is the listener's transaction, or that of a calling service that has been checked.
             checkPropagation(participant, wanted);
-        } else if (database.source == plan.database().source) {
-            checkEarlyCommit(participant, manager, wanted);
-        } else if (!wanted.isReadOnly()) {
+        } else if (database.source != plan.database().source && !wanted.isReadOnly()) {
+            // For the listener's data source, another JPA manager throws an exception instead.
             plan.method().warnOnce(participant + " uses another transaction manager" + CONSEQUENCE,
                     "unless that is intended, name that manager in the listener's @Transactional, after you have "
                             + "copied the inbox's keys to its database (docs/sql/spring-inbox.md#services)");
-        }
-    }
-
-    /**
-     * A JDBC manager does not recognize JPA's transaction. It begins its own on the same connection,
-     * and commits it, even if it is read-only. In the opposite case, JPA's manager throws an exception.
-     */
-    private void checkEarlyCommit(String participant, TransactionManager manager, TransactionDefinition wanted) {
-        boolean begins = BEGINNING.contains(wanted.getPropagationBehavior());
-        if (begins && manager instanceof DataSourceTransactionManager) {
-            plan.method().warnOnce(participant + " uses a JDBC transaction manager that cannot join the listener's "
-                    + "transaction, and commits the listener's connection early, so a later failure or crash leaves "
-                    + "the message UNCERTAIN", "use the listener's transaction manager for it");
         }
     }
 

@@ -10,6 +10,7 @@ import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.NoSuchBeanDefinitionException;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.config.EmbeddedValueResolver;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionManager;
@@ -54,6 +55,12 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
                     "name a JDBC or JPA transaction manager in @Transactional");
         }
         return new TransactionPlan(method, definition, manager, database, hibernateTenant(manager, beans), onMismatch);
+    }
+
+    /** Whether the services of that manager can join the transaction. */
+    boolean isSharedWith(@Nullable TransactionManager other) {
+        return other == manager
+                || other instanceof DataSourceTransactionManager jdbc && jdbc.getDataSource() == database.source;
     }
 
     /** Identifies the tenant that this thread has selected. */

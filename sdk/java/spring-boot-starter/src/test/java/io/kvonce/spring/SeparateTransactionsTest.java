@@ -133,41 +133,6 @@ class SeparateTransactionsTest extends WithBroker<RabbitBroker> {
                 .contains("Ledger.suspend uses NOT_SUPPORTED, so anything that it writes");
     }
 
-    static class JdbcManager {
-        @Bean(defaultCandidate = false)
-        JdbcTransactionManager jdbcTx(DataSource source) {
-            return new JdbcTransactionManager(source);
-        }
-    }
-
-    static class Reports {
-        @Transactional("jdbcTx")
-        public void write() { }
-
-        @Transactional(transactionManager = "jdbcTx", readOnly = true)
-        public void read() { }
-
-        @Transactional(transactionManager = "jdbcTx", propagation = Propagation.SUPPORTS)
-        public void beginNothing() { }
-    }
-
-    @Test
-    void warnsOnceOfAJdbcManagerThatCommitsTheConnectionOfJpa(CapturedOutput log) throws Exception {
-        start(List.of(RabbitTest.Plain.class, JpaServicesTest.Jpa.class, JdbcManager.class, Reports.class));
-        Reports reports = app.getBean(Reports.class);
-        script.action = body -> {
-            reports.beginNothing();
-            reports.read();
-            reports.write();
-        };
-        send("a", "b");
-        awaitCount("applied", 2);
-        assertThat(log.getAll().lines()).filteredOn(line -> line.contains("commits the listener's connection"))
-                .satisfiesExactly(
-                        line -> assertThat(line).contains("Reports.read", "use the listener's transaction manager"),
-                        line -> assertThat(line).contains("Reports.write"));
-    }
-
     @Test
     void warnsOnceOfEachNewTransaction(CapturedOutput log) throws Exception {
         Ledger ledger = startWithLedger(RabbitTest.Plain.class);

@@ -3,6 +3,10 @@
 -- name: reject
 UPDATE kvonce_inbox_messages SET state = 'dead', result = ?, expires_at = NULL WHERE id = ?
 
+-- The Spring starter stores and erases its follow-up mark with this statement.
+-- name: replace_result
+UPDATE kvonce_inbox_messages SET result = ? WHERE id = ? AND state = 'done' AND result = ?
+
 -- name: lock_failures postgres sqlite
 INSERT INTO kvonce_inbox_failures (id, consumer, message_key, expires_at) VALUES (?, ?, ?, {now} + ?)
 ON CONFLICT (id) DO UPDATE SET expires_at = excluded.expires_at

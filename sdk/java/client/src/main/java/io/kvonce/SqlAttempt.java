@@ -204,20 +204,35 @@ final class SqlAttempt {
     }
 
     private <T> Receipt<T> complete(Serializer<T> serializer, @Nullable T value) {
-        byte[] stored;
+        byte[] stored = encode(serializer, value);
         T result;
         try {
-            stored = Results.encode(serializer, value);
             result = serializer.decode(stored); // as a duplicate will see it
         } catch (IOException | RuntimeException e) {
-            throw KvonceException.notApplied("RESULT_NOT_JSON", "the result cannot be stored: " + e.getMessage(), e);
+            throw cannotStore(e);
+        }
+        finish("done", stored);
+        return new Receipt<>(Receipt.Status.APPLIED, result);
+    }
+
+    /** Returns the stored form of a result, or throws if it has none within the limit. */
+    static <T> byte[] encode(Serializer<T> serializer, @Nullable T value) {
+        byte[] stored;
+        try {
+            stored = Results.encode(serializer, value);
+        } catch (IOException | RuntimeException e) {
+            throw cannotStore(e);
         }
         if (stored.length > MAX_RESULT_BYTES) {
             throw KvonceException.notApplied("RESULT_TOO_LARGE",
                     "the result has " + stored.length + " bytes, but the limit is " + MAX_RESULT_BYTES, null);
         }
-        finish("done", stored);
-        return new Receipt<>(Receipt.Status.APPLIED, result);
+        return stored;
+    }
+
+    private static KvonceException cannotStore(Exception cause) {
+        return KvonceException.notApplied(
+                "RESULT_NOT_JSON", "the result cannot be stored: " + cause.getMessage(), cause);
     }
 
     /** Finds no row if the handler has lost the transaction in which the row was claimed. */

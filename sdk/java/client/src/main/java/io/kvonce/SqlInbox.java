@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.nio.ByteBuffer;
 import java.sql.Connection;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
 import javax.sql.DataSource;
@@ -136,7 +137,39 @@ public final class SqlInbox {
      */
     public <E extends Throwable> Receipt<Void> onceWithoutSavepoint(
             Connection connection, Message message, Handler<E> handler) throws E {
-        return new SqlAttempt(this, connection, message).run(Results.NONE, withoutResult(handler));
+        return onceWithoutSavepoint(connection, message, Results.NONE, withoutResult(handler));
+    }
+
+    /** Like {@link #onceWithoutSavepoint(Connection, Message, Handler)}, and stores a result of up to 1 MiB. */
+    public <T, E extends Throwable> Receipt<T> onceWithoutSavepoint(
+            Connection connection, Message message, Serializer<T> serializer, ResultHandler<T, E> handler) throws E {
+        return new SqlAttempt(this, connection, message).run(serializer, handler);
+    }
+
+    /**
+     * Replaces the result of an applied message in the connection's transaction, if its stored bytes
+     * are those of the expected result. Later duplicates get the replacement.
+     */
+    public <T> void replaceResult(Connection connection, Message message, Serializer<T> serializer,
+            @Nullable T expected, @Nullable T replacement) {
+        try {
+            replaceResult(new Jdbc(connection, 0), message, serializer, expected, replacement);
+        } catch (SQLException e) {
+            throw sql.dialect.translate(e);
+        }
+    }
+
+    /** Like {@link #replaceResult(Connection, Message, Serializer, Object, Object)}, in a transaction of its own. */
+    public <T> void replaceResult(DataSource source, Message message, Serializer<T> serializer,
+            @Nullable T expected, @Nullable T replacement) {
+        Jdbc.transact(source, sql.dialect, jdbc -> replaceResult(jdbc, message, serializer, expected, replacement));
+    }
+
+    private <T> int replaceResult(Jdbc jdbc, Message message, Serializer<T> serializer,
+            @Nullable T expected, @Nullable T replacement) throws SQLException {
+        byte[] oldResult = SqlAttempt.encode(serializer, expected);
+        byte[] newResult = SqlAttempt.encode(serializer, replacement);
+        return jdbc.update(sql.get("replace_result"), newResult, rowId(message.key), oldResult);
     }
 
     private static <E extends Throwable> ResultHandler<Void, E> withoutResult(Handler<E> handler) {

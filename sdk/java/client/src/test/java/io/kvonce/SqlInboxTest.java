@@ -61,6 +61,20 @@ class SqlInboxTest extends Database {
     }
 
     @Test
+    void replacesOnlyTheExpectedResult() throws SQLException {
+        Serializer<String> text = Serializer.string();
+        inbox.onceWithoutSavepoint(tx, MESSAGE, text, c -> null);
+        inbox.replaceResult(tx, MESSAGE, text, null, "é");
+        tx.commit();
+        inbox.replaceResult(source, MESSAGE, text, "É", "unexpected");
+        assertEquals("é", inbox.onceWithoutSavepoint(tx, MESSAGE, text, c -> "again").result());
+        assertEquals(Receipt.Status.DUPLICATE, inbox.once(tx, MESSAGE, c -> { }).status());
+        tx.commit();
+        inbox.replaceResult(source, MESSAGE, text, "é", null);
+        assertEquals(new Receipt<>(Receipt.Status.DUPLICATE, null), inbox.once(tx, MESSAGE, text, c -> "again"));
+    }
+
+    @Test
     void importReportsExistingRowsAndLeavesThemUnchanged() throws Exception {
         List<String> states = List.of("dead", "pending", "released", "stale", "done");
         for (String state : states) {

@@ -4,11 +4,8 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Collection;
 import java.util.List;
-import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
-import org.slf4j.Logger;
-import org.slf4j.LoggerFactory;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
 import org.springframework.context.ApplicationEvent;
@@ -20,27 +17,28 @@ import org.springframework.transaction.event.TransactionalApplicationListener;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
-import org.springframework.util.StringUtils;
 
 /**
  * Commits a listener's transaction together with the application's hooks. A follow-up is a hook
  * that runs after the commit: a retry cannot repeat it, because the message is then a duplicate.
+ * A transaction with follow-ups therefore stores a {@link FollowUpMark}.
  */
 final class CommitHooks implements TransactionSynchronization {
-    private static final Logger LOG = LoggerFactory.getLogger(CommitHooks.class);
     private static final Pattern BROKER_PACKAGE =
             Pattern.compile("org\\.springframework\\.(?:amqp\\.)?(kafka|rabbit|jms)\\.");
+    private static final Pattern FRAMEWORK_PACKAGE = Pattern.compile("org\\.(springframework|mybatis|hibernate)\\.");
 
     private final Delivery delivery;
     private final TransactionStatus transaction;
     private final Connection connection;
-    private @Nullable String followUp;
+    private final FollowUpMark mark;
     private boolean committed;
 
-    CommitHooks(Delivery delivery, TransactionStatus transaction, Connection connection) {
+    CommitHooks(Delivery delivery, TransactionStatus transaction, Connection connection, FollowUpMark mark) {
         this.delivery = delivery;
         this.transaction = transaction;
         this.connection = connection;
+        this.mark = mark;
     }
 
     void commit(PlatformTransactionManager manager) {
@@ -56,19 +54,22 @@ final class CommitHooks implements TransactionSynchronization {
             if (committed) {
                 throw Failure.ofFollowUp(e);
             }
-            if (followUp != null) {
-                delivery.followUpInDoubt = true;
-                LOG.warn("The commit of {} failed. If it took effect anyway, it has skipped {}",
-                        delivery.listener.describe(delivery.key), followUp);
-            }
             throw e;
         }
+        finishFollowUps();
+    }
+
+    /** After a failure, the mark remains until the broker has stored the dead letter. */
+    private void finishFollowUps() {
         if (delivery.followUpError != null) {
             throw Failure.ofFollowUp(delivery.followUpError);
         }
+        if (delivery.mark != null) {
+            mark.erase(delivery.listener);
+        }
     }
 
-    /** Makes the exceptions of event listeners after a commit visible, because Spring only logs them. */
+    /** Like {@link FollowUpErrors}, and also for the event listeners of a transaction that a follow-up begins. */
     static void watch(Collection<ApplicationListener<?>> listeners) {
         for (ApplicationListener<?> each : listeners) {
             if (each instanceof TransactionalApplicationListener<?> listener
@@ -91,14 +92,12 @@ final class CommitHooks implements TransactionSynchronization {
         delivery.requireCommittable(transaction); // Spring has checked that only before the hooks.
         transaction.flush();
         execute("RELEASE SAVEPOINT kvonce_hooks");
-        for (TransactionSynchronization hook : hooks()) {
-            String name = describeFollowUp(hook);
-            if (name != null) {
-                followUp = name;
-                delivery.countsSends = false; // Waiting for a follow-up's send would not make it safe.
-                delivery.listener.method.warnOnce(name + " runs after the database commit, so a crash in between "
-                        + "loses it: the redelivery is a duplicate", "only the Outbox bean survives such a crash");
-            }
+        // This hook is the last, so the list includes those that BEFORE_COMMIT listeners have added.
+        if (hooks().stream().anyMatch(CommitHooks::isFollowUp)) {
+            delivery.countsSends = false; // Waiting for a follow-up's send would not make it safe.
+            mark.store(connection);
+            delivery.mark = mark;
+            TransactionSynchronizationManager.registerSynchronization(new FollowUpErrors(delivery));
         }
     }
 
@@ -114,29 +113,36 @@ final class CommitHooks implements TransactionSynchronization {
     private static List<TransactionSynchronization> hooks() {
         return !TransactionSynchronizationManager.isSynchronizationActive() ? List.of()
                 : TransactionSynchronizationManager.getSynchronizations().stream()
-                        .filter(hook -> !(hook instanceof CommitHooks || hook instanceof CallerTransaction))
-                        .filter(hook -> !(hook instanceof JoinableConnection)).toList();
+                        .filter(hook -> !isOwn(hook)).toList();
+    }
+
+    private static boolean isOwn(TransactionSynchronization hook) {
+        return hook instanceof CommitHooks || hook instanceof FollowUpErrors || hook instanceof CallerTransaction
+                || hook instanceof JoinableConnection;
     }
 
     /** Spring's hooks are private classes, so their packages identify them. Most only release resources. */
-    private static @Nullable String describeFollowUp(TransactionSynchronization hook) {
+    static boolean isFollowUp(TransactionSynchronization hook) {
         Class<?> type = hook.getClass();
-        Matcher broker = BROKER_PACKAGE.matcher(type.getName());
-        if (broker.lookingAt()) {
-            return "the commit of a transactional " + StringUtils.capitalize(broker.group(1)) + "Template";
+        if (isOwn(hook)) {
+            return false;
         }
-        if (!type.getName().matches("org\\.(springframework|mybatis|hibernate)\\..*")) {
-            boolean overrides = ClassUtils.getMethod(type, "afterCommit").getDeclaringClass()
-                    != TransactionSynchronization.class;
-            return overrides ? type.getName() + ".afterCommit" : null;
+        if (BROKER_PACKAGE.matcher(type.getName()).lookingAt()) {
+            return true; // It commits a transactional template.
+        }
+        if (!FRAMEWORK_PACKAGE.matcher(type.getName()).lookingAt()) {
+            return overrides(type, "afterCommit") || overrides(type, "afterCompletion", int.class);
         }
         BeanWrapper bean = new BeanWrapperImpl(hook);
-        if (!bean.isReadableProperty("transactionPhase")) {
-            return type.getPackageName().equals(TransactionPhase.class.getPackageName())
-                    ? "a @TransactionalEventListener whose phase this version of Spring hides" : null;
+        if (!bean.isReadableProperty("transactionPhase")) { // Another version could hide a listener's phase.
+            return type.getPackageName().equals(TransactionPhase.class.getPackageName());
         }
-        return bean.getPropertyValue("transactionPhase") == TransactionPhase.AFTER_COMMIT
-                ? "a @TransactionalEventListener" : null;
+        Object phase = bean.getPropertyValue("transactionPhase");
+        return phase == TransactionPhase.AFTER_COMMIT || phase == TransactionPhase.AFTER_COMPLETION;
+    }
+
+    private static boolean overrides(Class<?> type, String method, Class<?>... parameters) {
+        return ClassUtils.getMethod(type, method, parameters).getDeclaringClass() != TransactionSynchronization.class;
     }
 
     private void execute(String sql) {

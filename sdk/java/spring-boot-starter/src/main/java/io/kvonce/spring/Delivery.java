@@ -21,6 +21,7 @@ final class Delivery {
 
     /** The method that handles the message. With a class-level listener, its advice corrects this. */
     volatile OnceListener listener;
+    final Position position;
     final byte[] body;
     final Map<String, @Nullable String> headers;
     final long started = System.nanoTime();
@@ -46,18 +47,31 @@ final class Delivery {
     Runnable bookkeeping = () -> { };
     /** In SQL mode, the transaction while the method runs. */
     @Nullable ListenerTransaction transaction;
-    /** Whether a commit with follow-ups has failed, and may nevertheless have taken effect. */
-    boolean followUpInDoubt;
-    /** The exception of an event listener after a commit, which Spring only logs. */
+    /** The mark that this attempt has stored, or has taken over from an interrupted one. */
+    @Nullable FollowUpMark mark;
+    /** Whether this is no attempt, but only a call that erases the mark while the tenant is selected. */
+    boolean onlyErases;
+    /** The exception of a follow-up, which Spring only logs. */
     @Nullable Throwable followUpError;
     private @Nullable RuntimeException rollback;
 
-    Delivery(OnceListener listener, byte @Nullable [] body, Map<String, @Nullable String> headers,
+    Delivery(OnceListener listener, Position position, byte @Nullable [] body, Map<String, @Nullable String> headers,
             @Nullable String correlationId) {
         this.listener = listener;
+        this.position = position;
         this.body = body == null ? new byte[0] : body;
         this.headers = headers;
         this.correlationId = correlationId == null ? headers.get("correlation-id") : correlationId;
+    }
+
+    /** Returns a delivery of the same message that only erases this one's mark. */
+    Delivery forErasure() {
+        Delivery erasure = new Delivery(listener, position, body, headers, correlationId);
+        erasure.key = key;
+        erasure.letter = letter;
+        erasure.mark = mark;
+        erasure.onlyErases = true;
+        return erasure;
     }
 
     /** The innermost advice. */

@@ -87,7 +87,8 @@ final class KafkaRecords implements AutoCloseable {
     }
 
     static Delivery delivery(OnceListener listener, ConsumerRecord<byte[], byte[]> record) {
-        return new Delivery(listener, record.value(), headers(record), null);
+        Position position = Position.inKafka(record.topic(), record.partition(), record.offset());
+        return new Delivery(listener, position, record.value(), headers(record), null);
     }
 
     static Map<String, @Nullable String> headers(ConsumerRecord<?, ?> record) {

@@ -74,6 +74,10 @@ final class OnceListener {
                     "move the shared code to another method, or in tests, set kvonce.enabled=false");
         }
         delivery.listener = this;
+        if (delivery.onlyErases) {
+            Objects.requireNonNull(delivery.mark).erase(this);
+            return null;
+        }
         try {
             Message message = expressions.evaluate(invocation.getArguments(), delivery);
             delivery.message = message;
@@ -133,6 +137,21 @@ final class OnceListener {
         }
     }
 
+    /**
+     * Call it once a follow-up's dead letter is stored. Only the application's interceptors and advice
+     * can select the tenant, so the message passes through them again, but does not reach the method.
+     */
+    void eraseMark(Delivery delivery, Runnable invoke) {
+        if (delivery.mark == null) {
+            return;
+        }
+        Delivery erasure = delivery.forErasure();
+        Failure failure = during(erasure, () -> erasure.call(invoke));
+        if (failure != null) {
+            FollowUpMark.warnThatItRemains(describe(delivery.key), failure.reason());
+        }
+    }
+
     /** Gives a dead letter one attempt, and returns the outcome. */
     String replay(Letter letter, boolean ownSource, Delivery delivery, Runnable invoke, Letter.Writer letters) {
         String owner = letter.label().apply(Letter.CONSUMER);
@@ -146,7 +165,8 @@ final class OnceListener {
         Failure failure = during(delivery, () -> delivery.call(invoke));
         if (failure != null && failure.isFollowUp()) { // The next replay would take this letter for a duplicate.
             ThrowingConsumer.<Failure>of(reason -> deadLetter(delivery, reason, letters)).accept(failure);
-            return "applied";
+            eraseMark(delivery, invoke);
+            return delivery.entered ? "applied" : "duplicate";
         }
         if (failure == null) {
             return delivery.outcome;

@@ -174,12 +174,14 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
 
     private void retryUntilFinished(Retries retries, Message message, Channel channel, Runnable invoke)
             throws IOException {
+        boolean redelivered = Boolean.TRUE.equals(message.getMessageProperties().getRedelivered());
+        Position position = position(message, redelivered);
         for (boolean first = true; ; first = false) {
-            if (!first || Boolean.TRUE.equals(message.getMessageProperties().getRedelivered())) {
+            if (!first || redelivered) {
                 screen(channel, !first);
             }
             Failure overLimit = checkRedeliveries(message, !first);
-            Delivery delivery = delivery(listener, message);
+            Delivery delivery = delivery(listener, message, position);
             Duration delay = attempt(retries, delivery, message, channel, overLimit == null ? invoke : () -> {
                 throw overLimit;
             });
@@ -203,7 +205,7 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         }
     }
 
-    /** Whether a redelivery will write the dead letter. After a failed follow-up, it would be a duplicate. */
+    /** Whether a redelivery will write the dead letter. It would not know a follow-up's error. */
     private static boolean isRedelivered(Channel channel, @Nullable Failure verdict) {
         return verdict != null && !verdict.isFollowUp() && !channel.isOpen();
     }
@@ -252,7 +254,8 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
             keepBinaryHeaders(prefetched.getProperties(), message.getMessageProperties());
             message.getMessageProperties().setConsumerQueue(prefetched.getQueue());
             Retries retries = new Retries(listener);
-            boolean stored = attempt(retries, delivery(listener, message), message, channel, () -> {
+            Delivery delivery = delivery(listener, message, position(message, true));
+            boolean stored = attempt(retries, delivery, message, channel, () -> {
                 throw reason;
             }) == null;
             retries.release();
@@ -280,11 +283,15 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         delegate.accept(channel, message);
     }
 
-    private static Delivery delivery(OnceListener listener, Message message) {
+    private static Position position(Message message, boolean redelivered) {
+        return Position.inRabbit(String.valueOf(message.getMessageProperties().getConsumerQueue()), redelivered);
+    }
+
+    private static Delivery delivery(OnceListener listener, Message message, Position position) {
         MessageProperties properties = message.getMessageProperties();
         Map<String, @Nullable String> headers = new HashMap<>();
         properties.getHeaders().forEach((name, value) -> headers.put(name, RabbitDeadLetters.text(value)));
-        return new Delivery(listener, message.getBody(), headers, properties.getCorrelationId());
+        return new Delivery(listener, position, message.getBody(), headers, properties.getCorrelationId());
     }
 
     @Override
@@ -297,7 +304,8 @@ final class RabbitBinding implements ChannelAwareMessageListener, Binding {
         deadLetters.read((message, channel) -> {
             Letter letter = RabbitDeadLetters.restore(message.getMessageProperties());
             boolean own = deadLetters.isSource(message.getMessageProperties().getConsumerQueue());
-            String outcome = owner.replay(letter, own, delivery(owner, message),
+            Position position = position(message, true); // A letter repeats an earlier delivery.
+            String outcome = owner.replay(letter, own, delivery(owner, message, position),
                     () -> observation(message).observe(() -> invoke(message, channel)),
                     (label, reason) -> deadLetters.publish(message, label, reason));
             outcomes.accept(outcome);

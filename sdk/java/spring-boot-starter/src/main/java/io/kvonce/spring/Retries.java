@@ -4,6 +4,7 @@ import io.kvonce.Message;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -25,7 +26,6 @@ final class Retries {
     /** The last attempt that called the listener. */
     private @Nullable Delivery last;
     private @Nullable Throwable error;
-    private @Nullable Failure unknownCommit;
 
     Retries(OnceListener listener) {
         this.listener = listener;
@@ -41,23 +41,29 @@ final class Retries {
         delivery.key = last == null ? "" : last.key;
         delivery.isFinal = failure -> weigh(failure) == Failure.Kind.REJECT;
         delivery.bookkeeping = () -> updateStore(delivery);
-        return listener.during(delivery, () -> {
-            if (verdict == null) {
-                Failure failure = call(delivery, invoke);
-                if (failure == null) {
-                    return finish(delivery.outcome);
-                }
-                Failure.Kind kind = record(failure, delivery);
-                if (kind != Failure.Kind.REJECT) {
-                    return postpone(kind, failure);
-                }
-                // A cluster reports its verdict only in the next attempt, without the method's exception.
-                verdict = failure.getCause() != null || error == null || error instanceof Failure
-                        ? failure : new Failure(failure.kind, failure.code, failure.getMessage(), error);
-                delay = limits.initialDelay();
+        Duration wait = listener.during(delivery, () -> advance(delivery, invoke, letters));
+        if (wait == null && verdict != null && verdict.isFollowUp()) {
+            listener.eraseMark(Objects.requireNonNull(last), invoke);
+        }
+        return wait;
+    }
+
+    private @Nullable Duration advance(Delivery delivery, Runnable invoke, Letter.Writer letters) {
+        if (verdict == null) {
+            Failure failure = call(delivery, invoke);
+            if (failure == null) {
+                return finish(delivery.outcome);
             }
-            return reject(verdict, last == null ? delivery : last, letters);
-        });
+            Failure.Kind kind = record(failure, delivery);
+            if (kind != Failure.Kind.REJECT) {
+                return postpone(kind, failure);
+            }
+            // A cluster reports its verdict only in the next attempt, without the method's exception.
+            verdict = failure.getCause() != null || error == null || error instanceof Failure
+                    ? failure : new Failure(failure.kind, failure.code, failure.getMessage(), error);
+            delay = limits.initialDelay();
+        }
+        return reject(verdict, last == null ? delivery : last, letters);
     }
 
     private @Nullable Failure call(Delivery delivery, Runnable invoke) {
@@ -70,12 +76,7 @@ final class Retries {
             release();
             listener = delivery.listener;
         }
-        if (delivery.entered) {
-            unknownCommit = delivery.followUpInDoubt ? failure : null;
-        }
-        // The commit had succeeded, but Spring could not know that, and skipped the hooks.
-        boolean skipped = failure == null && unknownCommit != null && delivery.outcome.equals("duplicate");
-        return skipped ? Failure.ofFollowUp(unknownCommit) : failure;
+        return failure;
     }
 
     private void updateStore(Delivery delivery) {
@@ -140,7 +141,7 @@ final class Retries {
             listener.deadLetter(attempt, reason, letters);
         } catch (Exception e) {
             Failure failure = Failure.ofHandler(e);
-            if (reason.isFollowUp()) { // After a restart, only this line remains of it.
+            if (reason.isFollowUp()) { // After a restart, only this line has the follow-up's error.
                 LOG.error("Cannot record yet that {} was {}", describe(), reason.reason());
             }
             return postpone(Failure.Kind.WAIT, failure);

@@ -4,6 +4,7 @@ import io.kvonce.KvonceException;
 import io.kvonce.Message;
 import io.kvonce.Receipt;
 import io.kvonce.spring.InboxTables.Tables;
+import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Locale;
@@ -19,6 +20,9 @@ import org.springframework.util.function.SingletonSupplier;
 
 /** Records keys in the application's database. It owns the transaction, which {@code @Transactional} joins. */
 final class SqlStore implements KeyStore {
+    private static final String INTERRUPTED =
+            "applied, follow-up failed: an earlier attempt committed, but did not confirm its work after the commit";
+
     private final OnceMethod method;
     private final String consumer;
     private final InboxTables inboxes;
@@ -72,8 +76,14 @@ final class SqlStore implements KeyStore {
         TransactionStatus transaction = begin();
         try {
             inboxes.checkLocation(plan.get().database().target(), holder().getConnection());
-            Receipt<Void> receipt = once(message, tables, transaction, delivery, invocation);
-            new CommitHooks(delivery, transaction, holder().getConnection()).commit(manager());
+            Receipt<String> receipt = once(message, tables, transaction, delivery, invocation);
+            FollowUpMark mark = mark(tables, message, delivery.position.text());
+            new CommitHooks(delivery, transaction, holder().getConnection(), mark).commit(manager());
+            String marked = receipt.result();
+            if (marked != null && delivery.position.replaces(marked)) {
+                delivery.mark = mark(tables, message, marked);
+                throw new Failure(Failure.Kind.REJECT, Failure.FOLLOW_UP_FAILED, INTERRUPTED, null);
+            }
             return receipt.status().name().toLowerCase(Locale.ROOT);
         } catch (RuntimeException | Error e) {
             Failure failure = classify(e, tables, delivery);
@@ -82,14 +92,21 @@ final class SqlStore implements KeyStore {
         }
     }
 
-    private Receipt<Void> once(Message message, Tables tables, TransactionStatus transaction, Delivery delivery,
+    private FollowUpMark mark(Tables tables, Message message, String position) {
+        return new FollowUpMark(tables.inbox(), plan.get().database().source, message, position);
+    }
+
+    /** The receipt's result is the position in a duplicate's mark, if it has one. */
+    private Receipt<String> once(Message message, Tables tables, TransactionStatus transaction, Delivery delivery,
             MethodInvocation invocation) {
         try {
-            return tables.inbox().onceWithoutSavepoint(holder().getConnection(), message, connection -> {
+            Connection shared = holder().getConnection();
+            return tables.inbox().onceWithoutSavepoint(shared, message, FollowUpMark.FORMAT, connection -> {
                 new ListenerTransaction(plan.get(), holder())
                         .watch(delivery, () -> delivery.proceed(invocation));
                 delivery.requireCommittable(transaction);
                 transaction.flush(); // JPA's callbacks must run before the inbox checks the transaction.
+                return null;
             });
         } catch (KvonceException e) {
             if (!delivery.entered && Letter.RECORD_STATES.contains(e.code())) {

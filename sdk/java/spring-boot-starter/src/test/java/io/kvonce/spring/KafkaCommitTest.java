@@ -125,7 +125,6 @@ class KafkaCommitTest extends WithBroker<KafkaBroker> {
         send("a");
         try {
             start(KafkaTest.Plain.class);
-            awaitLog("the commit of a transactional KafkaTemplate runs after the database commit");
             awaitLetters("FOLLOW_UP_FAILED");
             assertThat(replay()).isEqualTo(Map.of("follow_up_failed", 1L));
             assertThat(script.calls).containsExactly("a");

@@ -254,7 +254,6 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         script.action = app::publishEvent;
         send("a", "b");
         awaitLedger("a", "b");
-        awaitLog("a @TransactionalEventListener runs after the database commit");
         awaitLetters("FOLLOW_UP_FAILED");
     }
 

@@ -143,7 +143,7 @@ class UnfinishedSendsTest extends WithBroker<KafkaBroker> {
         script.action = body -> app.publishEvent(new AfterCommit(() -> template().send(replies, body)));
         send("a");
         awaitCount("applied", 1);
-        assertThat(log.getAll()).contains("runs after the database commit").doesNotContain(WARNING);
+        assertThat(log.getAll()).doesNotContain(WARNING);
         template().flush();
     }
 

@@ -39,6 +39,10 @@ final class Delivery {
     @Nullable Failure failure;
     /** Whether a failure of this attempt would end the retries. */
     Predicate<Failure> isFinal = failure -> failure.kind == Failure.Kind.REJECT;
+    /** Whether a final failure may be retried if its transaction turns out to have failed. */
+    boolean mayDoubtVerdict;
+    /** Whether this attempt has used that permission. */
+    boolean verdictDoubted;
     /** Whether the method's own code has started. */
     boolean entered;
     /** What the method threw, even if other advice has swallowed it. */
@@ -172,8 +176,7 @@ final class Delivery {
         try {
             invoke.run();
         } catch (Throwable e) {
-            if (failure != null && failure.kind != Failure.Kind.REJECT
-                    && Failure.ofHandler(e).kind == Failure.Kind.REJECT) {
+            if (failure != null && failure.kind != Failure.Kind.REJECT && rejects(e) && !rejects(thrown)) {
                 warnOfAdvice();
             }
             return failure == null ? Failure.ofContainer(e) : failure;
@@ -182,6 +185,10 @@ final class Delivery {
             warnOfAdvice();
         }
         return failure;
+    }
+
+    private static boolean rejects(@Nullable Throwable error) {
+        return error != null && Failure.ofHandler(error).kind == Failure.Kind.REJECT;
     }
 
     private void warnOfAdvice() {

@@ -26,6 +26,8 @@ final class Retries {
     /** The last attempt that called the listener. */
     private @Nullable Delivery last;
     private @Nullable Throwable error;
+    /** The second verdict stands, because a caught constraint violation also fails a PostgreSQL transaction. */
+    private boolean verdictDoubted;
 
     Retries(OnceListener listener) {
         this.listener = listener;
@@ -40,6 +42,7 @@ final class Retries {
     @Nullable Duration attempt(Delivery delivery, Runnable invoke, Letter.Writer letters) {
         delivery.key = last == null ? "" : last.key;
         delivery.isFinal = failure -> weigh(failure) == Failure.Kind.REJECT;
+        delivery.mayDoubtVerdict = !verdictDoubted;
         delivery.bookkeeping = () -> updateStore(delivery);
         Duration wait = listener.during(delivery, () -> advance(delivery, invoke, letters));
         if (wait == null && verdict != null && verdict.isFollowUp()) {
@@ -72,6 +75,7 @@ final class Retries {
         // Containers signal a stop by their state. A flag that the method has left would fail every poll.
         Thread.interrupted();
         last = delivery;
+        verdictDoubted |= delivery.verdictDoubted;
         if (listener != delivery.listener) {
             release();
             listener = delivery.listener;

@@ -87,6 +87,10 @@ final class SqlStore implements KeyStore {
             return receipt.status().name().toLowerCase(Locale.ROOT);
         } catch (RuntimeException | Error e) {
             Failure failure = classify(e, tables, delivery);
+            if (mayHideOutage(failure, delivery) && !isTransactionUsable()) {
+                delivery.verdictDoubted = true;
+                failure = Failure.waiting("the listener failed after its transaction had failed", e);
+            }
             rollBack(transaction, failure, Failure.causes(e).anyMatch(tables.dialect()::isReadOnly));
             throw failure;
         }
@@ -132,6 +136,24 @@ final class SqlStore implements KeyStore {
         return delivery.entered && failure.kind != Failure.Kind.WAIT
                 ? new Failure(Failure.Kind.SUSPECT, Failure.HANDLER_FAILED, reason, error)
                 : Failure.waiting(reason, error);
+    }
+
+    /**
+     * After an error of the database, Hibernate can return no entity instead of throwing. The method's
+     * exception then shows no such error, and the message would be dead-lettered for an outage.
+     */
+    private static boolean mayHideOutage(Failure failure, Delivery delivery) {
+        return delivery.mayDoubtVerdict && delivery.thrown != null && delivery.isFinal.test(failure)
+                && Failure.causes(delivery.thrown).noneMatch(SQLException.class::isInstance);
+    }
+
+    private boolean isTransactionUsable() {
+        try {
+            SilentRollback.execute(holder().getConnection(), "SELECT 1");
+            return true;
+        } catch (SQLException | RuntimeException e) {
+            return false;
+        }
     }
 
     private PlatformTransactionManager manager() {

@@ -161,7 +161,7 @@ class ServiceLayerTest extends WithBroker<RabbitBroker> {
         };
         send("a");
         awaitLetters("HANDLER_FAILED");
-        assertThat(script.calls).containsExactly("a");
+        assertThat(script.calls).containsExactly("a", "a");
     }
 
     static class GivingUp extends Scripted {

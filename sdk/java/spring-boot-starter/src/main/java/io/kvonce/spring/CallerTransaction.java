@@ -12,6 +12,7 @@ import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.transaction.ConfigurableTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
@@ -35,13 +36,19 @@ final class CallerTransaction implements TransactionSynchronization {
     private final PlatformTransactionManager manager;
     /** Where the transaction's connection came from, as far as that is known. */
     private Database tenant;
+    private final OverdueSends overdue;
+    /** The messages whose keys this transaction stores. */
+    private final List<OverdueSends.MessageId> messages = new ArrayList<>();
+    /** The sends since the first of those messages. */
+    private @Nullable Sends sends;
     private boolean failed;
     private boolean committing;
     private boolean finished;
 
-    private CallerTransaction(PlatformTransactionManager manager, Database database) {
+    private CallerTransaction(PlatformTransactionManager manager, Database database, OverdueSends overdue) {
         this.manager = manager;
         this.database = database;
+        this.overdue = overdue;
         tenant = database;
     }
 
@@ -94,6 +101,17 @@ final class CallerTransaction implements TransactionSynchronization {
         return target;
     }
 
+    /** Makes the commit wait for the sends that follow, because it is going to store this message's key. */
+    void confirmSendsOf(String consumer, String key) {
+        OverdueSends.MessageId message = new OverdueSends.MessageId(consumer, key);
+        overdue.requireNone(message);
+        messages.add(message);
+        if (sends == null) {
+            sends = new Sends();
+            sends.begin();
+        }
+    }
+
     /** Makes JPA write its pending changes. */
     void flushChanges() {
         manager.getTransaction(JOIN).flush();
@@ -127,10 +145,45 @@ final class CallerTransaction implements TransactionSynchronization {
     @Override
     public void afterCommit() {
         finished = true;
+        if (sends != null) {
+            sends.releaseCallbacks(); // The application's hooks come next, and may wait for them.
+        }
+    }
+
+    @Override
+    public void afterCompletion(int status) {
+        if (sends == null) {
+            return;
+        }
+        if (status != STATUS_COMMITTED) {
+            overdue.add(messages, sends);
+        }
+        sends.end();
+    }
+
+    /** Runs after all hooks, directly before the commit. Spring would not roll back after a TransactionException. */
+    private void prepareCommit(TransactionExecution execution) {
+        if (sends != null && !(manager instanceof DataSourceTransactionManager)) {
+            ((TransactionStatus) execution).flush(); // JPA's callbacks can send.
+        }
+        // If a BEFORE_COMMIT listener has set the mark, Spring commits and then reports a rollback.
+        if (failed && execution.isRollbackOnly()) {
+            throw new IllegalStateException(
+                    "the transaction is rollback-only, because a call to Outbox or Inbox has failed");
+        }
+        if (guard != null) {
+            guard.check(database.holder());
+        }
+        if (sends != null) {
+            sends.awaitBeforeCommit();
+        }
+        committing = true;
     }
 
     /** Follows the transactions of every manager that uses JDBC. */
     static final class Installer implements BeanPostProcessor {
+        private final OverdueSends overdue = new OverdueSends();
+
         @Override
         public Object postProcessAfterInitialization(Object bean, String name) {
             if (bean instanceof ConfigurableTransactionManager configurable
@@ -139,7 +192,7 @@ final class CallerTransaction implements TransactionSynchronization {
                 if (database != null) {
                     List<TransactionExecutionListener> all =
                             new ArrayList<>(configurable.getTransactionExecutionListeners());
-                    all.add(new Follower(manager, database));
+                    all.add(new Follower(manager, database, overdue));
                     configurable.setTransactionExecutionListeners(all);
                 }
             }
@@ -147,13 +200,13 @@ final class CallerTransaction implements TransactionSynchronization {
         }
     }
 
-    private record Follower(PlatformTransactionManager manager, Database database)
+    private record Follower(PlatformTransactionManager manager, Database database, OverdueSends overdue)
             implements TransactionExecutionListener {
         @Override
         public void afterBegin(TransactionExecution transaction, @Nullable Throwable failure) {
             if (failure == null && transaction.isNewTransaction()
                     && TransactionSynchronizationManager.isSynchronizationActive()) {
-                CallerTransaction begun = new CallerTransaction(manager, database);
+                CallerTransaction begun = new CallerTransaction(manager, database, overdue);
                 if (!transaction.isReadOnly()) {
                     begun.guard = SilentRollback.forService(transaction.getTransactionName());
                     begun.tenant = database.atBegin();
@@ -162,20 +215,11 @@ final class CallerTransaction implements TransactionSynchronization {
             }
         }
 
-        /** If a BEFORE_COMMIT listener has set the mark, Spring commits and then reports a rollback. */
         @Override
         public void beforeCommit(TransactionExecution execution) {
             CallerTransaction transaction = execution.isNewTransaction() ? current() : null;
             if (transaction != null && transaction.manager == manager) {
-                if (transaction.failed && execution.isRollbackOnly()) {
-                    // Spring would not roll back after a TransactionException.
-                    throw new IllegalStateException(
-                            "the transaction is rollback-only, because a call to Outbox or Inbox has failed");
-                }
-                if (transaction.guard != null) {
-                    transaction.guard.check(database.holder());
-                }
-                transaction.committing = true;
+                transaction.prepareCommit(execution);
             }
         }
     }

@@ -47,7 +47,7 @@ final class ClusterStore implements KeyStore {
         try {
             return client.once(consumer, message, options, attempt -> {
                 try {
-                    delivery.proceed(invocation);
+                    proceedAndConfirm(delivery, invocation);
                 } catch (Failure e) {
                     failure.set(e);
                     throw report(e, delivery);
@@ -67,6 +67,27 @@ final class ClusterStore implements KeyStore {
             throw Failure.ofStore(e);
         } catch (Throwable e) {
             throw afterFailure(Objects.requireNonNullElseGet(failure.get(), () -> Failure.ofHandler(e)), delivery);
+        }
+    }
+
+    /** Runs the method, and waits for its sends if the cluster is going to store its outcome. */
+    private static void proceedAndConfirm(Delivery delivery, MethodInvocation invocation) {
+        try {
+            delivery.proceed(invocation);
+        } catch (Failure e) {
+            if (e.getCause() instanceof Declined) {
+                confirmSends(delivery);
+            }
+            throw e;
+        }
+        confirmSends(delivery);
+    }
+
+    private static void confirmSends(Delivery delivery) {
+        try {
+            delivery.sends.awaitAll();
+        } catch (RuntimeException e) {
+            throw delivery.classify(e);
         }
     }
 

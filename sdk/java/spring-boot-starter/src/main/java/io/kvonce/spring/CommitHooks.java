@@ -94,7 +94,6 @@ final class CommitHooks implements TransactionSynchronization {
         execute("RELEASE SAVEPOINT kvonce_hooks");
         // This hook is the last, so the list includes those that BEFORE_COMMIT listeners have added.
         if (hooks().stream().anyMatch(CommitHooks::isFollowUp)) {
-            delivery.countsSends = false; // Waiting for a follow-up's send would not make it safe.
             mark.store(connection);
             delivery.mark = mark;
             TransactionSynchronizationManager.registerSynchronization(new FollowUpErrors(delivery));

@@ -4,7 +4,6 @@ import io.kvonce.Declined;
 import io.kvonce.Message;
 import java.sql.SQLException;
 import java.util.Map;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Predicate;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
@@ -25,10 +24,8 @@ final class Delivery {
     final byte[] body;
     final Map<String, @Nullable String> headers;
     final long started = System.nanoTime();
-    /** The application's Kafka sends that have neither been confirmed nor failed. */
-    final AtomicInteger unfinishedSends = new AtomicInteger();
-    /** Whether this thread's sends are those of the method, its advice or its commit hooks. */
-    boolean countsSends;
+    /** The sends of the method, its advice and its commit hooks. */
+    final Sends sends = new Sends();
     volatile String key = "";
     @Nullable Message message;
     @Nullable String correlationId;
@@ -94,7 +91,6 @@ final class Delivery {
         TransactionStatus transaction = currentTransaction();
         try {
             Object result = invocation.proceed();
-            delivery.warnOfUnfinishedSends();
             if (transaction != null) {
                 delivery.requireCommittable(transaction);
                 if (transaction.isNewTransaction() && HAS_JDBC) {
@@ -108,15 +104,6 @@ final class Delivery {
                 transaction.setRollbackOnly();
             }
             throw e;
-        }
-    }
-
-    /** Waiting here would block a callback that needs the commit, and with it the producer's only thread. */
-    void warnOfUnfinishedSends() {
-        if (unfinishedSends.get() > 0) {
-            listener.method.warnOnce("it returns before Kafka has confirmed a KafkaTemplate send, so a crash can lose "
-                    + "that record: the redelivery is a duplicate",
-                    "wait with send(...).join(), or use the Outbox bean (docs/sql/spring-inbox.md#replies)");
         }
     }
 
@@ -198,7 +185,6 @@ final class Delivery {
 
     /** Runs the method with its other advice, and fails unless the method itself has succeeded. */
     void proceed(MethodInvocation invocation) {
-        countsSends = true;
         try {
             invocation.proceed();
         } catch (Throwable e) {
@@ -217,7 +203,8 @@ final class Delivery {
         if (rollback != null && Failure.causes(error).anyMatch(Delivery::isAbortedTransaction)) {
             return Failure.ofHandler(rollback); // The later statement failed only because of the caught error.
         }
-        return entered ? listener.method.classify(error) : Failure.ofHandler(error);
+        boolean listsApply = entered && !BrokerOutage.caused(error);
+        return listsApply ? listener.method.classify(error) : Failure.ofHandler(error);
     }
 
     private static boolean isAbortedTransaction(Throwable error) {

@@ -87,7 +87,7 @@ final class Failure extends RuntimeException {
         Kind kind = Kind.COUNT;
         if (has(error, REJECTIONS)) {
             kind = Kind.REJECT;
-        } else if (causes(error).anyMatch(
+        } else if (BrokerOutage.caused(error) || causes(error).anyMatch(
                 cause -> cause instanceof RetryLater || cause instanceof NotSent notSent && !notSent.counts())) {
             kind = Kind.WAIT;
         } else if (has(error, OUTAGES) || causes(error).anyMatch(
@@ -147,9 +147,13 @@ final class Failure extends RuntimeException {
         return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(MAX_CAUSES);
     }
 
-    private static boolean has(@Nullable Throwable error, Set<String> names) {
+    /** Returns the classes and superclasses of an exception and its causes. */
+    static Stream<Class<?>> types(@Nullable Throwable error) {
         return causes(error)
-                .flatMap(cause -> Stream.<Class<?>>iterate(cause.getClass(), Objects::nonNull, Class::getSuperclass))
-                .anyMatch(type -> names.contains(type.getSimpleName()));
+                .flatMap(cause -> Stream.<Class<?>>iterate(cause.getClass(), Objects::nonNull, Class::getSuperclass));
+    }
+
+    private static boolean has(@Nullable Throwable error, Set<String> names) {
+        return types(error).anyMatch(type -> names.contains(type.getSimpleName()));
     }
 }

@@ -52,7 +52,8 @@ public final class Inbox {
 
     /**
      * Runs the work unless the consumer has recorded the message's key. Acknowledge the message only
-     * after the transaction has committed, even if the work did not run.
+     * after the transaction has committed, even if the work did not run. From this call on, the commit
+     * waits until the brokers have confirmed the thread's sends, and throws if one fails.
      *
      * @throws E what the work throws, except that a {@code KvonceException} or {@code Declined} becomes
      *     the cause of {@code HANDLER_FAILED}. The transaction is then marked rollback-only.
@@ -108,6 +109,7 @@ public final class Inbox {
                     + "if that router selects tenants, select one before the transaction begins", consumer);
         }
         SilentRollback.prevent();
+        transaction.confirmSendsOf(consumer, message.key());
         Connection connection = transaction.connection();
         try {
             return tables.join(target, connection, consumer).inbox().onceWithoutSavepoint(connection, message, same -> {

@@ -149,6 +149,11 @@ public final class KvonceAutoConfiguration {
             return OncePostProcessor.replaceRegistry(
                     RabbitListenerConfigUtils.RABBIT_LISTENER_ENDPOINT_REGISTRY_BEAN_NAME, RabbitRegistry.class);
         }
+
+        @Bean
+        static RabbitSends kvonceRabbitSends(ObjectProvider<KvonceProperties> properties) {
+            return new RabbitSends(properties);
+        }
     }
 
     @Configuration(proxyBeanMethods = false)

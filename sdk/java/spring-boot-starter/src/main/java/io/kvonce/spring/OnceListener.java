@@ -78,6 +78,7 @@ final class OnceListener {
             Objects.requireNonNull(delivery.mark).erase(this);
             return null;
         }
+        delivery.sends.begin();
         try {
             Message message = expressions.evaluate(invocation.getArguments(), delivery);
             delivery.message = message;
@@ -88,7 +89,6 @@ final class OnceListener {
             }
             boolean tooOld = delivery.letter != null && !store.canReplay(message, delivery.letter.keyAge());
             delivery.outcome = tooOld ? "too_old" : store.apply(message, delivery, invocation);
-            delivery.warnOfUnfinishedSends(); // Aspects, JPA's callbacks and commit hooks send after the method.
             return null;
         } catch (RuntimeException | Error e) {
             delivery.failure = e instanceof KvonceException call ? Failure.ofStore(call) : Failure.ofHandler(e);
@@ -96,7 +96,7 @@ final class OnceListener {
             boolean own = delivery.thrown instanceof Exception && delivery.failure.original() == delivery.thrown;
             throw own ? delivery.thrown : delivery.failure;
         } finally {
-            delivery.countsSends = false;
+            delivery.sends.end();
             delivery.bookkeeping.run();
         }
     }

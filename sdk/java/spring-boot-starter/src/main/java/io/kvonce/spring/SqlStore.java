@@ -47,6 +47,7 @@ final class SqlStore implements KeyStore {
         TransactionStatus transaction = begin();
         try {
             holder();
+            followed();
         } finally {
             manager().rollback(transaction);
         }
@@ -75,6 +76,7 @@ final class SqlStore implements KeyStore {
         Tables tables = tables();
         TransactionStatus transaction = begin();
         try {
+            followed().confirmSendsOf(consumer, delivery.key);
             inboxes.checkLocation(plan.get().database().target(), holder().getConnection());
             Receipt<String> receipt = once(message, tables, transaction, delivery, invocation);
             FollowUpMark mark = mark(tables, message, delivery.position.text());
@@ -175,6 +177,15 @@ final class SqlStore implements KeyStore {
                     + "connection; give it a JpaDialect that does, such as HibernateJpaDialect", null);
         }
         return holder;
+    }
+
+    private static CallerTransaction followed() {
+        CallerTransaction transaction = CallerTransaction.current();
+        if (transaction == null) {
+            throw new Failure(Failure.Kind.HALT, "INVALID_OPTION", "the starter cannot follow the transaction "
+                    + "manager's commits; keep its synchronization on, and let no BeanPostProcessor depend on it", null);
+        }
+        return transaction;
     }
 
     private void rollBack(TransactionStatus transaction, Failure failure, boolean discard) {

@@ -44,7 +44,7 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
         Path tests = Path.of("src/test/java/io/kvonce/spring");
         String sources = Files.readString(tests.resolve("TenantTest.java"))
                 + Files.readString(tests.resolve("ErrorHandlingTest.java"))
-                + Files.readString(tests.resolve("AwaitedReplyTest.java"));
+                + Files.readString(tests.resolve("UnawaitedReplyTest.java"));
         assertThat(blocks("spring-inbox.md", "java")).hasSize(3).allSatisfy(block -> assertThat(sources)
                 .containsIgnoringWhitespaces(block.replaceFirst("^@Once\\(consumer.*", "")));
     }

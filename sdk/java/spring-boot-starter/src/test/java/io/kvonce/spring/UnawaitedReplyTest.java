@@ -3,6 +3,7 @@ package io.kvonce.spring;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 
+import io.micrometer.core.instrument.MeterRegistry;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
@@ -11,6 +12,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.beans.factory.annotation.Autowired;
@@ -23,16 +25,16 @@ import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.annotation.Transactional;
 
-/** The manual's listener that waits for its reply, in a JVM that halts repeatedly. */
-class AwaitedReplyTest extends WithBroker<KafkaBroker> {
-    private static final int ORDERS = 100;
-    private static final int HALTS = 4;
+/** The manual's listener that does not await its reply, with and without crashes. */
+class UnawaitedReplyTest extends WithBroker<KafkaBroker> {
+    private static final List<String> ORDERS = IntStream.range(0, 100).mapToObj(number -> "order-" + number).toList();
+    private static final int HALTS = 3;
     private static final int COMMITS_BEFORE_HALT = 20;
     private static final int HALTED = 77;
 
     private final String replies = name + "-replies";
 
-    AwaitedReplyTest() throws Exception {
+    UnawaitedReplyTest() throws Exception {
         super(new KafkaBroker());
     }
 
@@ -49,7 +51,7 @@ class AwaitedReplyTest extends WithBroker<KafkaBroker> {
         @Transactional
         public void reserve(String orderId) {
             jdbc.update("INSERT INTO reservations (order_id) VALUES (?)", orderId);
-            kafka.send(replyTopic, orderId).join();
+            kafka.send(replyTopic, orderId);
         }
     }
 
@@ -90,22 +92,51 @@ class AwaitedReplyTest extends WithBroker<KafkaBroker> {
         assertThat(process.waitFor()).as(Files.readString(log)).isEqualTo(HALTED);
     }
 
-    @Test
-    void everyRowHasItsReply(@TempDir Path directory) throws Exception {
+    @BeforeEach
+    void createTableAndReplyTopic() throws Exception {
         database.execute("CREATE TABLE reservations (order_id text)");
         broker.admin.createTopics(List.of(new NewTopic(replies, 1, (short) 1))).all().get();
-        List<String> orders = IntStream.range(0, ORDERS).mapToObj(number -> "order-" + number).toList();
-        for (int i = 0; i < ORDERS; i++) {
-            broker.producer.send(new ProducerRecord<>(name, i % 2, null, orders.get(i).getBytes(UTF_8))).get();
-        }
+    }
 
+    private void publish(String order, int partition) throws Exception {
+        broker.producer.send(new ProducerRecord<>(name, partition, null, order.getBytes(UTF_8))).get();
+    }
+
+    private void awaitReservations() {
+        eventually(() -> assertThat(database.queryForList("SELECT order_id FROM reservations", String.class))
+                .containsExactlyInAnyOrderElementsOf(ORDERS));
+    }
+
+    private List<String> storedReplies() {
+        return broker.read(replies).stream().map(reply -> new String(reply.body(), UTF_8)).toList();
+    }
+
+    @Test
+    void everyRowHasItsReply(@TempDir Path directory) throws Exception {
+        for (int i = 0; i < ORDERS.size(); i++) {
+            publish(ORDERS.get(i), i % 2);
+        }
         for (int i = 0; i < HALTS; i++) {
             runUntilHalted(directory.resolve("log"));
         }
         start(Reservations.class, settings().toArray(String[]::new));
 
-        eventually(() -> assertThat(database.queryForList("SELECT order_id FROM reservations", String.class))
-                .containsExactlyInAnyOrderElementsOf(orders));
-        assertThat(broker.read(replies)).map(reply -> new String(reply.body(), UTF_8)).containsAll(orders);
+        awaitReservations();
+        assertThat(storedReplies()).containsAll(ORDERS);
+    }
+
+    @Test
+    void concurrentCopiesGiveOneReply() throws Exception {
+        for (String order : ORDERS) {
+            publish(order, 0);
+            publish(order, 1);
+        }
+        start(Reservations.class, settings().toArray(String[]::new));
+
+        awaitReservations();
+        var duplicates = app.getBean(MeterRegistry.class).get("kvonce.listener.attempts").tag("outcome", "duplicate");
+        eventually(() -> assertThat(duplicates.functionCounter().count()).isGreaterThanOrEqualTo(ORDERS.size()));
+        assertThat(storedReplies()).containsExactlyInAnyOrderElementsOf(ORDERS);
+        assertThat(broker.read(target)).isEmpty();
     }
 }

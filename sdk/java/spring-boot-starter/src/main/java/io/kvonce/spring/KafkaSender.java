@@ -1,0 +1,155 @@
+package io.kvonce.spring;
+
+import java.util.concurrent.ArrayBlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Future;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.apache.kafka.clients.producer.BufferExhaustedException;
+import org.apache.kafka.clients.producer.Callback;
+import org.apache.kafka.clients.producer.Producer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.errors.ApiException;
+import org.apache.kafka.common.errors.RetriableException;
+import org.jspecify.annotations.Nullable;
+
+/** The advice of one producer. It reports sends to {@link Sends}, and takes their callbacks off the I/O thread. */
+final class KafkaSender<K, V> implements MethodInterceptor {
+    private final Producer<K, V> producer;
+    private final KafkaCallbacks callbacks;
+    private final Runnable startFlush;
+    /** A Kafka transaction commits after the database does, so {@link CommitHooks} covers its sends. */
+    private volatile boolean transactional;
+
+    KafkaSender(Producer<K, V> producer, KafkaCallbacks callbacks) {
+        this.producer = producer;
+        this.callbacks = callbacks;
+        // A flush has no timeout, and waits for every thread's records, so it gets a thread. No record
+        // lingers while it runs, so a single further flush can serve all who ask for one meanwhile.
+        Executor flusher = KafkaCallbacks.singleThread("kvonce-kafka-flush-", new ArrayBlockingQueue<>(1));
+        startFlush = () -> flusher.execute(producer::flush);
+    }
+
+    @Override
+    public @Nullable Object invoke(MethodInvocation call) throws Throwable {
+        String method = call.getMethod().getName();
+        if (method.equals("initTransactions")) {
+            transactional = true;
+        }
+        if (transactional) {
+            return call.proceed();
+        }
+        return switch (method) {
+            case "send" -> send(call.getArguments());
+            case "flush", "close" -> finishWithCallbacks(call);
+            default -> call.proceed();
+        };
+    }
+
+    private @Nullable Object finishWithCallbacks(MethodInvocation call) throws Throwable {
+        Object result = call.proceed();
+        callbacks.awaitQueued();
+        return result;
+    }
+
+    @SuppressWarnings("unchecked")
+    private Future<RecordMetadata> send(@Nullable Object[] arguments) {
+        ProducerRecord<K, V> record = (ProducerRecord<K, V>) arguments[0];
+        Callback callback = arguments.length == 2 ? (Callback) arguments[1] : null;
+        Sends sends = Sends.current();
+        if (sends == null && callback == null) {
+            return producer.send(record);
+        }
+        if (sends != null) {
+            sends.addFlush(startFlush);
+        }
+        return new Send(sends, callback).start(record);
+    }
+
+    private static RuntimeException classify(Exception error) {
+        // Other exceptions than the protocol's describe the producer's state, as when it is closed.
+        boolean rejected = error instanceof ApiException && !(error instanceof RetriableException);
+        return rejected ? Sends.rejection("Kafka", error) : Sends.outage("Kafka", error);
+    }
+
+    /** One record on its way. */
+    private final class Send implements Callback {
+        private final @Nullable Sends sends;
+        private final @Nullable Callback callback;
+        private final CompletableFuture<Void> response;
+        /** Like Kafka's own future, this completes after the callback. */
+        private final CompletableFuture<RecordMetadata> result = new CompletableFuture<>();
+        /** The thread that is inside the producer's send method, if any. */
+        private volatile @Nullable Thread sender;
+
+        Send(@Nullable Sends sends, @Nullable Callback callback) {
+            this.sends = sends;
+            this.callback = callback;
+            response = sends == null ? new CompletableFuture<>() : sends.add();
+        }
+
+        Future<RecordMetadata> start(ProducerRecord<K, V> record) {
+            sender = Thread.currentThread();
+            try {
+                if (callback == null || callbacks.awaitRoom()) {
+                    producer.send(record, this);
+                } else {
+                    onCompletion(null, new BufferExhaustedException("the callbacks of earlier sends fill "
+                            + "buffer.memory, and none has finished within max.block.ms"));
+                }
+                return result;
+            } catch (RuntimeException | Error e) {
+                response.complete(null); // The caller gets this failure, and may handle it.
+                throw e;
+            } finally {
+                sender = null;
+            }
+        }
+
+        @Override
+        public void onCompletion(@Nullable RecordMetadata metadata, @Nullable Exception error) {
+            if (callback == null) {
+                respond(error);
+                finish(metadata, error);
+            } else if (Thread.currentThread() == sender) {
+                // The record was never accepted. A template throws that failure to its caller.
+                respond(null);
+                finish(metadata, error);
+            } else {
+                respond(error); // A method that awaits the callback must not find the send unfinished.
+                callbacks.add(metadata, () -> finishWhenReleased(metadata, error));
+            }
+        }
+
+        private void respond(@Nullable Exception error) {
+            if (error == null) {
+                response.complete(null);
+            } else {
+                response.completeExceptionally(classify(error));
+            }
+        }
+
+        private void finishWhenReleased(@Nullable RecordMetadata metadata, @Nullable Exception error) {
+            if (sends != null) {
+                sends.awaitCallbackRelease();
+            }
+            finish(metadata, error);
+        }
+
+        private void finish(@Nullable RecordMetadata metadata, @Nullable Exception error) {
+            try {
+                if (callback != null) {
+                    callback.onCompletion(metadata, error);
+                }
+            } finally {
+                if (error == null) {
+                    result.complete(metadata);
+                } else {
+                    result.completeExceptionally(error);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+package io.kvonce.spring;
+
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.jspecify.annotations.Nullable;
+import org.springframework.amqp.core.AmqpTemplate;
+import org.springframework.amqp.rabbit.connection.AbstractRoutingConnectionFactory;
+import org.springframework.amqp.rabbit.connection.Connection;
+import org.springframework.amqp.rabbit.connection.ConnectionFactory;
+import org.springframework.amqp.rabbit.core.RabbitTemplate;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.aop.target.SingletonTargetSource;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.core.InfrastructureProxy;
+
+/**
+ * Gives the application's templates a {@link RabbitSender} as their channel, while their thread has
+ * {@link Sends}. It wraps their connection factory, because no hook of a template shows the channel.
+ */
+final class RabbitSends extends SenderFinder {
+    RabbitSends(ObjectProvider<KvonceProperties> properties) {
+        super(properties, AmqpTemplate.class);
+    }
+
+    /** Marks a wrapped factory. Spring binds a transaction's resources to the original. */
+    interface Wrapped extends InfrastructureProxy { }
+
+    @Override
+    void watch(Object sender) {
+        if (sender instanceof RabbitTemplate template && template.getConnectionFactory() != null) {
+            template.setConnectionFactory(wrap(template.getConnectionFactory()));
+        }
+    }
+
+    private static ConnectionFactory wrap(ConnectionFactory factory) {
+        if (factory instanceof Wrapped) {
+            return factory;
+        }
+        if (factory instanceof AbstractRoutingConnectionFactory router) {
+            return wrapRouter(router);
+        }
+        return Decorators.wrap(factory, new FactoryAdvice(factory), Wrapped.class);
+    }
+
+    /** A template ignores its selector expression unless its factory has this superclass. */
+    private static ConnectionFactory wrapRouter(AbstractRoutingConnectionFactory router) {
+        ProxyFactory proxy = new ProxyFactory(Wrapped.class);
+        proxy.setProxyTargetClass(true);
+        proxy.setTargetSource(new SingletonTargetSource(router) {
+            private static final long serialVersionUID = 1L;
+
+            @Override
+            public Class<?> getTargetClass() {
+                return AbstractRoutingConnectionFactory.class; // The router's own class may be final.
+            }
+        });
+        proxy.addAdvice(new FactoryAdvice(router));
+        return (ConnectionFactory) proxy.getProxy(RabbitSends.class.getClassLoader());
+    }
+
+    private record FactoryAdvice(ConnectionFactory factory) implements MethodInterceptor {
+        @Override
+        public @Nullable Object invoke(MethodInvocation call) throws Throwable {
+            if (call.getMethod().getDeclaringClass() == InfrastructureProxy.class) {
+                return factory;
+            }
+            Object result = call.proceed();
+            if (Sends.current() == null) {
+                return result;
+            }
+            if (result instanceof Connection connection) {
+                return Decorators.wrap(connection, new ConnectionAdvice(connection));
+            }
+            // That is the factory of a separate connection for publishers, or a router's target.
+            return result instanceof ConnectionFactory other ? wrap(other) : result;
+        }
+    }
+
+    private record ConnectionAdvice(Connection connection) implements MethodInterceptor {
+        @Override
+        public @Nullable Object invoke(MethodInvocation call) throws Throwable {
+            Sends sends = Sends.current();
+            // The commit of a transactional channel confirms its sends.
+            boolean plainChannel = call.getMethod().getName().equals("createChannel")
+                    && Boolean.FALSE.equals(call.getArguments()[0]);
+            return sends != null && plainChannel ? RabbitSender.channel(sends, connection) : call.proceed();
+        }
+    }
+}

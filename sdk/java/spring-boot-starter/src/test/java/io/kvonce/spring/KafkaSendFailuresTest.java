@@ -137,7 +137,8 @@ class KafkaSendFailuresTest extends WithKafkaReplies {
         start(KafkaTest.Plain.class, LINGER);
         script.action = body -> template().send(topic, body);
         send("a");
-        assertThat(awaitLetters("HANDLER_FAILED").get(0).headers().get("kvonce-reason")).contains("RecordTooLarge");
+        assertThat(awaitLetters("HANDLER_FAILED").get(0).headers().get("kvonce-reason"))
+                .contains("Kafka has rejected a send", "larger than");
         assertThat(script.calls).hasSize(3);
         awaitLedger();
     }

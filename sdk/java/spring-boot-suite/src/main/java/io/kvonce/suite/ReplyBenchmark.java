@@ -4,7 +4,6 @@ import io.kvonce.Event;
 import io.kvonce.spring.Outbox;
 import io.kvonce.suite.Rounds.Variant;
 import java.util.List;
-import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
@@ -19,7 +18,7 @@ import org.springframework.kafka.core.ProducerFactory;
 import org.springframework.util.Assert;
 import org.springframework.util.function.ThrowingSupplier;
 
-/** Measures what it costs to watch a template's sends, and what each remedy for an unfinished send costs. */
+/** Measures what it costs to watch a template's sends, and to make a listener's reply durable. */
 @EnableAutoConfiguration
 @Import(Replies.class)
 public final class ReplyBenchmark {
@@ -40,7 +39,7 @@ public final class ReplyBenchmark {
         orders = unwatchedTemplate();
     }
 
-    /** Prints the three comparisons. */
+    /** Prints the two comparisons. */
     public static void main(String[] args) {
         try (ConfigurableApplicationContext context = SpringApplication.run(ReplyBenchmark.class, args)) {
             context.getBean(ReplyBenchmark.class).run();
@@ -51,19 +50,14 @@ public final class ReplyBenchmark {
         KafkaTemplate<String, String> unwatched = unwatchedTemplate();
         KafkaTemplate<String, String> control = unwatchedTemplate();
         KafkaTemplate<String, String> watched = new KafkaTemplate<>(factory);
-        KafkaTemplate<String, String> noLinger = new KafkaTemplate<>(factory, Map.of("linger.ms", 0));
         measure("A template outside any listener", 20, List.of(
                 new Variant("unwatched", () -> sendRound(unwatched)),
                 new Variant("unwatched, as a control", () -> sendRound(control)),
                 new Variant("watched", () -> sendRound(watched))));
-        measure("A listener that does not await its reply", 40, List.of(
-                new Variant("unwatched", unawaited(unwatched)),
-                new Variant("unwatched, as a control", unawaited(control)),
-                new Variant("watched", unawaited(watched))));
-        measure("The remedies", 60, List.of(
-                new Variant("unawaited", unawaited(watched)),
-                new Variant("join, default linger.ms", awaited(watched)),
-                new Variant("join, linger.ms=0", awaited(noLinger)),
+        measure("A listener's reply", 60, List.of(
+                new Variant("unwatched", reply(unwatched)),
+                new Variant("unwatched, as a control", reply(control)),
+                new Variant("confirmed", reply(watched)),
                 new Variant("outbox", () -> listenerRound(this::addToOutbox, this::awaitEmptyOutbox))));
     }
 
@@ -77,12 +71,8 @@ public final class ReplyBenchmark {
         return new KafkaTemplate<>(new DefaultKafkaProducerFactory<>(factory.getConfigurationProperties()));
     }
 
-    private ThrowingSupplier<Double> unawaited(KafkaTemplate<String, String> kafka) {
+    private ThrowingSupplier<Double> reply(KafkaTemplate<String, String> kafka) {
         return () -> listenerRound(orderId -> kafka.send(REPLIES, orderId), kafka::flush);
-    }
-
-    private ThrowingSupplier<Double> awaited(KafkaTemplate<String, String> kafka) {
-        return () -> listenerRound(orderId -> kafka.send(REPLIES, orderId).join(), kafka::flush);
     }
 
     private void addToOutbox(String orderId) {

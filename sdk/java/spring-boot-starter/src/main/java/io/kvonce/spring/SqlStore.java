@@ -183,7 +183,8 @@ final class SqlStore implements KeyStore {
         CallerTransaction transaction = CallerTransaction.current();
         if (transaction == null) {
             throw new Failure(Failure.Kind.HALT, "INVALID_OPTION", "the starter cannot follow the transaction "
-                    + "manager's commits; keep its synchronization on, and let no BeanPostProcessor depend on it", null);
+                    + "manager's commits; keep its synchronization on, and let no BeanPostProcessor depend on it",
+                    null);
         }
         return transaction;
     }

@@ -64,9 +64,15 @@ final class CommitHooks implements TransactionSynchronization {
         if (delivery.followUpError != null) {
             throw Failure.ofFollowUp(delivery.followUpError);
         }
-        if (delivery.mark != null) {
-            mark.erase(delivery.listener);
+        if (delivery.mark == null) {
+            return;
         }
+        try {
+            delivery.sends.awaitAll();
+        } catch (RuntimeException e) {
+            throw Failure.ofFollowUp(e);
+        }
+        mark.erase(delivery.listener);
     }
 
     /** Like {@link FollowUpErrors}, and also for the event listeners of a transaction that a follow-up begins. */

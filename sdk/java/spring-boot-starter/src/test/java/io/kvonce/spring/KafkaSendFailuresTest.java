@@ -144,6 +144,16 @@ class KafkaSendFailuresTest extends WithKafkaReplies {
     }
 
     @Test
+    void reportsAFollowUpWhoseSendFails() throws Exception {
+        String topic = topicThatRejectsRecords();
+        start(List.of(KafkaTest.Plain.class, Hooks.class), LINGER);
+        script.action = body -> app.publishEvent(new AfterCommit(() -> template().send(topic, body)));
+        send("a");
+        awaitLetters("FOLLOW_UP_FAILED");
+        awaitLedger("a");
+    }
+
+    @Test
     void failsTheTransactionForASendWhoseFailureNobodySees() {
         start(List.of());
         Throwable error = catchThrowable(() -> inTransaction(() -> once("a", () -> {

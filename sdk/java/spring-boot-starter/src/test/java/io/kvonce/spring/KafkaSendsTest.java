@@ -75,6 +75,7 @@ class KafkaSendsTest extends WithKafkaReplies {
         separate.setPropagationBehavior(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
         Map<String, Runnable> ways = Map.of(
                 "hook", () -> app.publishEvent(new BeforeCommit(() -> reply("hook"))),
+                "follow-up", () -> app.publishEvent(new AfterCommit(() -> reply("follow-up"))),
                 "separate", () -> separate.executeWithoutResult(status -> reply("separate")),
                 "producer", () -> template().execute(producer -> producer.send(replyRecord("producer"))));
         script.action = body -> ways.get(body).run();

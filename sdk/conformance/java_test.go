@@ -47,6 +47,7 @@ func testJavaSQL(t *testing.T, in installation) {
 		both := deliverers(dialect, dsn, url)
 		testSharedKeys(t, both, both)
 		t.Run("raw fingerprints", func(t *testing.T) { testRawFingerprints(t, both) })
+		t.Run("follow-up mark", func(t *testing.T) { testFollowUpMark(t, both) })
 		t.Run("imported keys", func(t *testing.T) { testImportedSQLKeys(t, both) })
 		t.Run("durability warning", func(t *testing.T) { testDurabilityWarning(t, both, 1) })
 	}

@@ -42,6 +42,7 @@ func TestSQLInbox(t *testing.T) {
 	}
 	t.Run("shared keys", func(t *testing.T) { testSharedKeys(t, in.deliverers(t, env), in.deliverers(t, env)) })
 	t.Run("raw fingerprints", func(t *testing.T) { testRawFingerprints(t, in.deliverers(t, env)) })
+	t.Run("follow-up mark", func(t *testing.T) { testFollowUpMark(t, in.deliverers(t, env)) })
 	t.Run("imported keys", func(t *testing.T) { testImportedSQLKeys(t, in.deliverers(t, env)) })
 	t.Run("durability warning", func(t *testing.T) {
 		durable := postgresEnv(startDatabase(t, func(...string) (*sqlserver.Server, error) {
@@ -198,6 +199,16 @@ func testRawFingerprints(t *testing.T, languages map[string]deliverer) {
 			got := languages[name].deliver(t, m, m.with(object{"raw": "other"}))
 			require.Equal(t, []string{`{"by":"go é"}`, "CONFLICT"}, got)
 		})
+	}
+}
+
+// testFollowUpMark checks that every language returns the Spring starter's mark like any result.
+func testFollowUpMark(t *testing.T, languages map[string]deliverer) {
+	mark := strings.TrimSpace(doctest.Blocks(t, "docs/reference/stored-formats.md", "mark")[0].Text)
+	m := redelivery("marked", "body")
+	languages["go"].deliver(t, m.with(object{"result": mark}))
+	for name, d := range languages {
+		require.Equal(t, []string{mark}, d.deliver(t, m), name)
 	}
 }
 

@@ -1,7 +1,9 @@
 package integration
 
 import (
+	"context"
 	"crypto/sha256"
+	"database/sql"
 	"fmt"
 	"io"
 	"math"
@@ -66,6 +68,20 @@ func TestExportMovesEveryDecision(t *testing.T) {
 		retried, err := target.RetryAll(t.Context())
 		require.NoError(t, err)
 		require.EqualValues(t, 1, retried)
+	})
+}
+
+func TestExportCopiesTheSpringStartersMark(t *testing.T) {
+	const mark = `{"kvonce_follow_up":"kafka:orders:3:1207"}`
+	onEach(t, allDialects, func(t *testing.T, b *bank) {
+		source, target := b.open(), b.openCopy()
+		_, err := b.once(source, payment(0), func(context.Context, *sql.Tx, client.Message) ([]byte, error) {
+			return []byte(mark), nil
+		})
+		require.NoError(t, err)
+		_, err = b.importText(target, b.export(source))
+		require.NoError(t, err)
+		b.requireDuplicates(target, mark, payment(0).Key)
 	})
 }
 

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -21,8 +22,8 @@ var dialect, driver, dsn = sqlinbox.Postgres, "pgx", ""
 
 func main() {
 	var messages []struct {
-		Key, Body, Entity, Raw string
-		Sequence               uint64
+		Key, Body, Entity, Raw, Result string
+		Sequence                       uint64
 	}
 	check(json.Unmarshal([]byte(os.Args[1]), &messages))
 	ctx, prefix := context.Background(), sqlinbox.WithTablePrefix("shared")
@@ -37,7 +38,7 @@ func main() {
 		message := consume.Message{Key: m.Key, Body: []byte(m.Body), Entity: m.Entity, Sequence: m.Sequence,
 			Fingerprint: []byte(m.Raw)}
 		receipt, err := inbox.Once(ctx, tx, message, func(context.Context, *sql.Tx, consume.Message) ([]byte, error) {
-			return []byte(`{"by":"go é"}`), nil
+			return []byte(cmp.Or(m.Result, `{"by":"go é"}`)), nil
 		})
 		check(tx.Commit())
 		if e, ok := errors.AsType[*consume.Error](err); ok {

@@ -1,12 +1,15 @@
 package io.kvonce.spring;
 
 import java.time.Duration;
+import java.util.Queue;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executor;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
@@ -32,10 +35,14 @@ final class KafkaCallbacks {
     private final long capacityBytes;
     private final Duration maxBlock;
     private final Executor executor = singleThread("kvonce-kafka-callbacks-", new LinkedBlockingQueue<>());
+    private final Queue<Queued> queue = new ConcurrentLinkedQueue<>();
+    private final AtomicInteger unfinished = new AtomicInteger();
     private final AtomicLong queuedBytes = new AtomicLong();
     private final ReentrantLock lock = new ReentrantLock();
     private final Condition callbackFinished = lock.newCondition();
     private volatile @Nullable Thread callbackThread;
+
+    private record Queued(Runnable callback, long bytes) { }
 
     KafkaCallbacks(long capacityBytes, Duration maxBlock) {
         this.capacityBytes = capacityBytes;
@@ -54,12 +61,28 @@ final class KafkaCallbacks {
 
     /** Queues a callback without blocking. */
     void add(@Nullable RecordMetadata metadata, Runnable callback) {
-        long bytes = weigh(metadata);
-        queuedBytes.addAndGet(bytes);
-        executor.execute(() -> {
-            run(callback);
-            free(bytes);
-        });
+        add(new Queued(callback, weigh(metadata)));
+    }
+
+    /** The executor gets a task only if the queue was empty, because one for each record slows senders down. */
+    private void add(Queued queued) {
+        queuedBytes.addAndGet(queued.bytes);
+        queue.add(queued);
+        if (unfinished.getAndIncrement() == 0) {
+            executor.execute(this::drain);
+        }
+    }
+
+    private void drain() {
+        callbackThread = Thread.currentThread();
+        do {
+            Queued next = queue.remove();
+            run(next.callback);
+            boolean wasFull = queuedBytes.getAndAdd(-next.bytes) >= capacityBytes;
+            if (wasFull) {
+                admitSenders();
+            }
+        } while (unfinished.decrementAndGet() > 0);
     }
 
     private static long weigh(@Nullable RecordMetadata metadata) {
@@ -70,20 +93,16 @@ final class KafkaCallbacks {
         return OVERHEAD_BYTES + Math.max(0, metadata.serializedKeySize()) + Math.max(0, metadata.serializedValueSize());
     }
 
-    private void run(Runnable callback) {
-        callbackThread = Thread.currentThread();
+    private static void run(Runnable callback) {
         try {
             callback.run();
         } catch (RuntimeException | Error e) {
             LOG.error("The callback of a Kafka send has failed", e);
         }
+        Thread.interrupted(); // A flag that one callback leaves must not fail the next.
     }
 
-    private void free(long bytes) {
-        boolean wasFull = queuedBytes.getAndAdd(-bytes) >= capacityBytes;
-        if (!wasFull) {
-            return;
-        }
+    private void admitSenders() {
         lock.lock();
         try {
             if (isFull()) {
@@ -120,11 +139,11 @@ final class KafkaCallbacks {
 
     /** Waits for the callbacks that are queued, unless one of them is the caller. */
     void awaitQueued() {
-        if (queuedBytes.get() == 0 || Thread.currentThread() == callbackThread) {
+        if (unfinished.get() == 0 || Thread.currentThread() == callbackThread) {
             return;
         }
         CountDownLatch reached = new CountDownLatch(1);
-        executor.execute(reached::countDown);
+        add(new Queued(reached::countDown, 0));
         try {
             reached.await();
         } catch (InterruptedException e) {

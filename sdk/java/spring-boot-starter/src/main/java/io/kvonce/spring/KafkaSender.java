@@ -78,7 +78,7 @@ final class KafkaSender<K, V> implements MethodInterceptor {
     private final class Send implements Callback {
         private final @Nullable Sends sends;
         private final @Nullable Callback callback;
-        private final CompletableFuture<Void> response;
+        private final @Nullable CompletableFuture<Void> response;
         /** Like Kafka's own future, this completes after the callback. */
         private final CompletableFuture<RecordMetadata> result = new CompletableFuture<>();
         /** The thread that is inside the producer's send method, if any. */
@@ -87,7 +87,7 @@ final class KafkaSender<K, V> implements MethodInterceptor {
         Send(@Nullable Sends sends, @Nullable Callback callback) {
             this.sends = sends;
             this.callback = callback;
-            response = sends == null ? new CompletableFuture<>() : sends.add();
+            response = sends == null ? null : sends.add();
         }
 
         Future<RecordMetadata> start(ProducerRecord<K, V> record) {
@@ -101,7 +101,7 @@ final class KafkaSender<K, V> implements MethodInterceptor {
                 }
                 return result;
             } catch (RuntimeException | Error e) {
-                response.complete(null); // The caller gets this failure, and may handle it.
+                respond(null); // The caller gets this failure, and may handle it.
                 throw e;
             } finally {
                 sender = null;
@@ -124,6 +124,9 @@ final class KafkaSender<K, V> implements MethodInterceptor {
         }
 
         private void respond(@Nullable Exception error) {
+            if (response == null) {
+                return;
+            }
             if (error == null) {
                 response.complete(null);
             } else {

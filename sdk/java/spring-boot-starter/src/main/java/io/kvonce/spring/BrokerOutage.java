@@ -1,24 +1,42 @@
 package io.kvonce.spring;
 
-import java.util.Set;
+import java.net.SocketException;
+import java.net.SocketTimeoutException;
+import java.net.UnknownHostException;
+import java.util.List;
 
 /** Recognizes the exceptions with which a template reports that its broker is away. */
 final class BrokerOutage {
     // Exceptions are matched by name, because the brokers' libraries are optional.
-    private static final Set<String> OUTAGES = Set.of(
-            "org.apache.kafka.common.errors.RetriableException", "org.springframework.amqp.AmqpConnectException");
-    /** Kafka reports this as the cause of a timeout, but the broker has responded. */
-    private static final Set<String> MISSING_TOPIC =
-            Set.of("org.apache.kafka.common.errors.UnknownTopicOrPartitionException");
+    private static final String KAFKA_RETRIABLE = "org.apache.kafka.common.errors.RetriableException";
+    private static final String KAFKA_UNKNOWN_TOPIC = "org.apache.kafka.common.errors.UnknownTopicOrPartitionException";
+    private static final String RABBIT_PACKAGE = "org.springframework.amqp.";
+    private static final List<Class<?>> NETWORK_ERRORS =
+            List.of(SocketException.class, SocketTimeoutException.class, UnknownHostException.class);
 
     private BrokerOutage() {
     }
 
     static boolean caused(Throwable error) {
-        return has(error, OUTAGES) && !has(error, MISSING_TOPIC);
+        return isKafkaAway(error) || isRabbitAway(error);
     }
 
-    private static boolean has(Throwable error, Set<String> names) {
-        return Failure.types(error).map(Class::getName).anyMatch(names::contains);
+    /** Kafka also reports a missing topic or partition as a timeout, and the partition only in its text. */
+    private static boolean isKafkaAway(Throwable error) {
+        boolean missingPartition = Failure.causes(error)
+                .anyMatch(cause -> String.valueOf(cause.getMessage()).contains(" with partition count "));
+        return has(error, KAFKA_RETRIABLE) && !has(error, KAFKA_UNKNOWN_TOPIC) && !missingPartition;
+    }
+
+    private static boolean isRabbitAway(Throwable error) {
+        if (has(error, RABBIT_PACKAGE + "AmqpIOException")) { // It also reports a missing queue, for example.
+            return Failure.types(error).anyMatch(NETWORK_ERRORS::contains);
+        }
+        return has(error, RABBIT_PACKAGE + "AmqpConnectException")
+                || has(error, RABBIT_PACKAGE + "AmqpTimeoutException");
+    }
+
+    private static boolean has(Throwable error, String className) {
+        return Failure.types(error).map(Class::getName).anyMatch(className::equals);
     }
 }

@@ -155,7 +155,7 @@ final class CallerTransaction implements TransactionSynchronization {
         if (sends == null) {
             return;
         }
-        if (status != STATUS_COMMITTED) {
+        if (sends.hasTimedOut()) {
             overdue.add(messages, sends);
         }
         sends.end();
@@ -163,7 +163,8 @@ final class CallerTransaction implements TransactionSynchronization {
 
     /** Runs after all hooks, directly before the commit. Spring would not roll back after a TransactionException. */
     private void prepareCommit(TransactionExecution execution) {
-        if (sends != null && !(manager instanceof DataSourceTransactionManager)) {
+        boolean defersWrites = !(manager instanceof DataSourceTransactionManager);
+        if (sends != null && defersWrites && !execution.isRollbackOnly()) {
             ((TransactionStatus) execution).flush(); // JPA's callbacks can send.
         }
         // If a BEFORE_COMMIT listener has set the mark, Spring commits and then reports a rollback.

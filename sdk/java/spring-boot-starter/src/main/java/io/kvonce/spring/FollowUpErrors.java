@@ -18,6 +18,7 @@ final class FollowUpErrors implements TransactionSynchronization {
         this.delivery = delivery;
     }
 
+    /** Spring reads the list of hooks again for {@code afterCompletion}, and then finds the wrappers. */
     @Override
     public void afterCommit() {
         List<TransactionSynchronization> hooks = TransactionSynchronizationManager.getSynchronizations();

@@ -101,7 +101,7 @@ final class KafkaSender<K, V> implements MethodInterceptor {
                 }
                 return result;
             } catch (RuntimeException | Error e) {
-                respond(null); // The caller gets this failure, and may handle it.
+                leaveFailureToCaller();
                 throw e;
             } finally {
                 sender = null;
@@ -114,13 +114,17 @@ final class KafkaSender<K, V> implements MethodInterceptor {
                 respond(error);
                 finish(metadata, error);
             } else if (Thread.currentThread() == sender) {
-                // The record was never accepted. A template throws that failure to its caller.
-                respond(null);
+                leaveFailureToCaller(); // The record was never accepted, so a template throws.
                 finish(metadata, error);
             } else {
                 respond(error); // A method that awaits the callback must not find the send unfinished.
                 callbacks.add(metadata, () -> finishWhenReleased(metadata, error));
             }
+        }
+
+        /** The caller may handle a failure that the send throws, so the commit must ignore it. */
+        private void leaveFailureToCaller() {
+            respond(null);
         }
 
         private void respond(@Nullable Exception error) {

@@ -131,8 +131,8 @@ public final class KvonceAutoConfiguration {
         }
 
         @Bean
-        static KafkaSends kvonceKafkaSends(ObjectProvider<KvonceProperties> properties) {
-            return new KafkaSends(properties);
+        static KafkaSenderInstaller kvonceKafkaSenderInstaller(ObjectProvider<KvonceProperties> properties) {
+            return new KafkaSenderInstaller(properties);
         }
 
         @Bean
@@ -151,8 +151,8 @@ public final class KvonceAutoConfiguration {
         }
 
         @Bean
-        static RabbitSends kvonceRabbitSends(ObjectProvider<KvonceProperties> properties) {
-            return new RabbitSends(properties);
+        static RabbitSenderInstaller kvonceRabbitSenderInstaller(ObjectProvider<KvonceProperties> properties) {
+            return new RabbitSenderInstaller(properties);
         }
     }
 

@@ -5,7 +5,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
 /**
- * The messages whose transaction has ended before their sends did. Such a send stays in its
+ * The messages whose transaction has given up waiting for its sends. Such a send stays in its
  * producer and can still arrive, so each attempt in an outage would add another copy.
  */
 final class OverdueSends {

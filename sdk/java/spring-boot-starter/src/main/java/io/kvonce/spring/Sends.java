@@ -32,6 +32,7 @@ final class Sends {
     private final Set<Runnable> flushes = new HashSet<>();
     private final Map<Object, Borrowed> borrowed = new HashMap<>();
     private @Nullable Sends outer;
+    private boolean timedOut;
     private volatile @Nullable RuntimeException failure;
     private volatile @Nullable CompletableFuture<Void> callbacksReleased;
 
@@ -119,6 +120,7 @@ final class Sends {
         try {
             finished().get(limitMillis, TimeUnit.MILLISECONDS);
         } catch (TimeoutException e) {
+            timedOut = true;
             throw new RetryLater("the broker has not confirmed a send within " + limitMillis / 1000 + " s");
         } catch (InterruptedException | ExecutionException e) {
             interrupted = true;
@@ -128,6 +130,10 @@ final class Sends {
                 Thread.currentThread().interrupt();
             }
         }
+    }
+
+    boolean hasTimedOut() {
+        return timedOut;
     }
 
     /** Returns a future that completes when each send so far has been confirmed or has failed. */

@@ -47,7 +47,7 @@ final class SqlStore implements KeyStore {
         TransactionStatus transaction = begin();
         try {
             holder();
-            followed();
+            callerTransaction();
         } finally {
             manager().rollback(transaction);
         }
@@ -76,7 +76,7 @@ final class SqlStore implements KeyStore {
         Tables tables = tables();
         TransactionStatus transaction = begin();
         try {
-            followed().confirmSendsOf(consumer, delivery.key);
+            callerTransaction().confirmSendsOf(consumer, delivery.key);
             inboxes.checkLocation(plan.get().database().target(), holder().getConnection());
             Receipt<String> receipt = once(message, tables, transaction, delivery, invocation);
             FollowUpMark mark = mark(tables, message, delivery.position.text());
@@ -179,7 +179,7 @@ final class SqlStore implements KeyStore {
         return holder;
     }
 
-    private static CallerTransaction followed() {
+    private static CallerTransaction callerTransaction() {
         CallerTransaction transaction = CallerTransaction.current();
         if (transaction == null) {
             throw new Failure(Failure.Kind.HALT, "INVALID_OPTION", "the starter cannot follow the transaction "

@@ -104,6 +104,17 @@ class KafkaSendFailuresTest extends WithKafkaReplies {
     }
 
     @Test
+    void runsAMessageAgainAtOnceAfterAnotherFailure() {
+        start(List.of(), LINGER);
+        catchThrowable(() -> inTransaction(() -> once("a", () -> {
+            reply("first");
+            throw new IllegalStateException("another message of the batch has failed");
+        })));
+        inTransaction(() -> once("a", () -> reply("second")));
+        assertThat(storedReplies()).containsExactly("first", "second");
+    }
+
+    @Test
     void waitsIfAnOutageMakesTheSendItselfFail() throws Exception {
         try (ServerSocket silentBroker = new ServerSocket(0, 0, InetAddress.getLoopbackAddress())) {
             start(GivingUp.class, NO_PATIENCE, "spring.kafka.producer.properties.max.block.ms=20",
@@ -117,11 +128,11 @@ class KafkaSendFailuresTest extends WithKafkaReplies {
     }
 
     @Test
-    void doesNotTakeAMissingTopicForAnOutage() throws Exception {
+    void doesNotTakeAMissingTopicOrPartitionForAnOutage() throws Exception {
         start(GivingUp.class, "spring.kafka.producer.properties.max.block.ms=500");
-        script.action = body -> template().send("missing-" + name, body);
-        send("a");
-        awaitLetters("HANDLER_FAILED");
+        script.action = topic -> template().send(topic, 7, null, "reply");
+        send("missing-" + name, replies);
+        awaitLetters("HANDLER_FAILED", "HANDLER_FAILED");
     }
 
     private String topicThatRejectsRecords() throws Exception {

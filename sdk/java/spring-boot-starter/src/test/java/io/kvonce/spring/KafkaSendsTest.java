@@ -24,8 +24,13 @@ import org.apache.kafka.common.serialization.StringSerializer;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.amqp.rabbit.connection.ConnectionFactory;
+import org.springframework.amqp.rabbit.core.RabbitTemplate;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Lazy;
 import org.springframework.kafka.core.DefaultKafkaProducerFactory;
 import org.springframework.kafka.core.KafkaTemplate;
 import org.springframework.kafka.core.ProducerFactory;
@@ -194,6 +199,43 @@ class KafkaSendsTest extends WithKafkaReplies {
         send("a");
         awaitCount("applied", 1);
         assertThat(rowsAtConfirmation).isCompletedWithValue(List.of("a"));
+    }
+
+    static class LazyUser {
+        @Autowired
+        @Lazy
+        KafkaTemplate<Object, Object> template;
+    }
+
+    /** It stands for a test's mock, which must record no calls. */
+    static class Untouchable extends RabbitTemplate {
+        @Override
+        public ConnectionFactory getConnectionFactory() {
+            throw new AssertionError("the starter has called a mock");
+        }
+    }
+
+    record MockUser(Untouchable template) { }
+
+    static class Injected {
+        @Bean
+        KafkaTemplate<Object, Object> kafkaTemplate(ProducerFactory<Object, Object> factory, LazyUser cycle) {
+            return new KafkaTemplate<>(factory);
+        }
+
+        @Bean
+        static BeanFactoryPostProcessor mocks() {
+            return beans -> beans.registerSingleton("mock", new Untouchable());
+        }
+    }
+
+    @Test
+    void leavesInjectedProxiesAndMocksAlone() throws Exception {
+        start(List.of(KafkaTest.Plain.class, LazyUser.class, MockUser.class, Injected.class), LINGER);
+        script.action = body -> app.getBean(LazyUser.class).template.send(replyRecord(body));
+        send("a");
+        awaitCount("applied", 1);
+        assertThat(storedReplies()).containsExactly("a");
     }
 
     static class OwnTemplates {

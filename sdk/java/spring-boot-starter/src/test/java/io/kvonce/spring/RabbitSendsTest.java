@@ -5,6 +5,8 @@ import static org.assertj.core.api.Assertions.assertThat;
 
 import com.rabbitmq.client.Channel;
 import io.kvonce.Message;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.IntStream;
@@ -12,7 +14,9 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
+import org.springframework.amqp.rabbit.connection.CachingConnectionFactory;
 import org.springframework.amqp.rabbit.connection.ConnectionFactory;
+import org.springframework.amqp.rabbit.connection.SimpleResourceHolder;
 import org.springframework.amqp.rabbit.connection.SimpleRoutingConnectionFactory;
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
 import org.springframework.context.annotation.Bean;
@@ -86,6 +90,34 @@ class RabbitSendsTest extends WithBroker<RabbitBroker> {
     void confirmsTheSendOfARoutingTemplate() throws Exception {
         start(List.of(RabbitTest.Plain.class, Routing.class));
         requireConfirmation(body -> template().convertAndSend(replies, body));
+    }
+
+    @Test
+    void routesByAKeyThatIsBoundToTheTemplatesFactory() throws Exception {
+        start(List.of(RabbitTest.Plain.class, Routing.class));
+        template().setSendConnectionFactorySelectorExpression(null);
+        requireConfirmation(body -> {
+            SimpleResourceHolder.bind(template().getConnectionFactory(), "tenant");
+            try {
+                template().convertAndSend(replies, body);
+            } finally {
+                SimpleResourceHolder.unbind(template().getConnectionFactory());
+            }
+        });
+    }
+
+    @Test
+    void waitsForABrokerThatAcceptsConnectionsButIsSilent() throws Exception {
+        start(RabbitTest.Plain.class, "kvonce.retry.max-outage=0s");
+        try (ServerSocket silent = new ServerSocket(0, 0, InetAddress.getLoopbackAddress())) {
+            var connections = new CachingConnectionFactory("127.0.0.1", silent.getLocalPort());
+            connections.getRabbitConnectionFactory().setHandshakeTimeout(50);
+            script.action = body -> new RabbitTemplate(connections).convertAndSend(replies, body);
+            send("a");
+            awaitPatience();
+            script.repair();
+            awaitLedger("a");
+        }
     }
 
     @Test

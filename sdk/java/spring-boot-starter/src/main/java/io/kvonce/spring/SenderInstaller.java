@@ -4,20 +4,31 @@ import java.lang.reflect.Field;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.BeanFactoryAware;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.beans.factory.config.ConfigurableBeanFactory;
 import org.springframework.util.ReflectionUtils;
 
 /** Finds a broker's templates and factories, among the beans and in their fields. */
-abstract class SenderFinder implements BeanPostProcessor {
+abstract class SenderInstaller implements BeanPostProcessor, BeanFactoryAware {
     private final ObjectProvider<KvonceProperties> properties;
     private final List<Class<?>> senderTypes;
+    private ConfigurableBeanFactory beans;
 
-    SenderFinder(ObjectProvider<KvonceProperties> properties, Class<?>... senderTypes) {
+    SenderInstaller(ObjectProvider<KvonceProperties> properties, Class<?>... senderTypes) {
         this.properties = properties;
         this.senderTypes = List.of(senderTypes);
+    }
+
+    @Override
+    public final void setBeanFactory(BeanFactory factory) {
+        beans = (ConfigurableBeanFactory) factory;
     }
 
     /** Makes the sender report to {@link Sends}. It can be called several times for one sender. */
@@ -27,21 +38,30 @@ abstract class SenderFinder implements BeanPostProcessor {
     @Override
     public final Object postProcessBeforeInitialization(Object bean, String name) {
         offer(bean);
-        offerFields(bean);
+        offerFields(bean, name);
         return bean;
     }
 
     /** A bean can also create its template during its initialization. */
     @Override
     public final Object postProcessAfterInitialization(Object bean, String name) {
-        offerFields(Objects.requireNonNullElse(AopProxyUtils.getSingletonTarget(bean), bean));
+        offerFields(Objects.requireNonNullElse(AopProxyUtils.getSingletonTarget(bean), bean), name);
         return bean;
     }
 
-    private void offerFields(Object bean) {
+    private void offerFields(Object bean, String name) {
         for (Field field : senderFields(bean.getClass())) {
-            offer(ReflectionUtils.getField(field, bean));
+            Object sender = ReflectionUtils.getField(field, bean);
+            if (!isInjected(sender, name)) {
+                offer(sender);
+            }
         }
+    }
+
+    /** An injected bean has been offered when it was created. A call could resolve a lazy one, or disturb a mock. */
+    private boolean isInjected(@Nullable Object sender, String ownerName) {
+        return AopUtils.isAopProxy(sender) || Stream.of(beans.getDependenciesForBean(ownerName))
+                .anyMatch(name -> beans.containsSingleton(name) && beans.getSingleton(name) == sender);
     }
 
     /** Spring's own classes get their senders from beans, and their fields are not ours to read. */

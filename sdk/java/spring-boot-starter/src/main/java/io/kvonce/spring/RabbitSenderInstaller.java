@@ -7,7 +7,9 @@ import org.springframework.amqp.core.AmqpTemplate;
 import org.springframework.amqp.rabbit.connection.AbstractRoutingConnectionFactory;
 import org.springframework.amqp.rabbit.connection.Connection;
 import org.springframework.amqp.rabbit.connection.ConnectionFactory;
+import org.springframework.amqp.rabbit.connection.SimpleResourceHolder;
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
+import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.aop.target.SingletonTargetSource;
 import org.springframework.beans.factory.ObjectProvider;
@@ -17,8 +19,8 @@ import org.springframework.core.InfrastructureProxy;
  * Gives the application's templates a {@link RabbitSender} as their channel, while their thread has
  * {@link Sends}. It wraps their connection factory, because no hook of a template shows the channel.
  */
-final class RabbitSends extends SenderFinder {
-    RabbitSends(ObjectProvider<KvonceProperties> properties) {
+final class RabbitSenderInstaller extends SenderInstaller {
+    RabbitSenderInstaller(ObjectProvider<KvonceProperties> properties) {
         super(properties, AmqpTemplate.class);
     }
 
@@ -54,8 +56,26 @@ final class RabbitSends extends SenderFinder {
                 return AbstractRoutingConnectionFactory.class; // The router's own class may be final.
             }
         });
+        proxy.addAdvice(new KeyForwarder(router));
         proxy.addAdvice(new FactoryAdvice(router));
-        return (ConnectionFactory) proxy.getProxy(RabbitSends.class.getClassLoader());
+        return (ConnectionFactory) proxy.getProxy(RabbitSenderInstaller.class.getClassLoader());
+    }
+
+    /** Applications bind their lookup key to the template's factory, but a router looks for its own. */
+    private record KeyForwarder(AbstractRoutingConnectionFactory router) implements MethodInterceptor {
+        @Override
+        public @Nullable Object invoke(MethodInvocation call) throws Throwable {
+            Object key = SimpleResourceHolder.get(((ProxyMethodInvocation) call).getProxy());
+            if (key == null) {
+                return call.proceed();
+            }
+            SimpleResourceHolder.push(router, key);
+            try {
+                return call.proceed();
+            } finally {
+                SimpleResourceHolder.pop(router);
+            }
+        }
     }
 
     private record FactoryAdvice(ConnectionFactory factory) implements MethodInterceptor {

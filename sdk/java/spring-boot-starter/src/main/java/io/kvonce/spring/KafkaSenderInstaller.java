@@ -16,8 +16,8 @@ import org.springframework.kafka.core.RoutingKafkaTemplate;
  * Installs a {@link KafkaSender} in the application's producers. A template has room for only one
  * listener and one interceptor, which the application may need.
  */
-final class KafkaSends extends SenderFinder {
-    KafkaSends(ObjectProvider<KvonceProperties> properties) {
+final class KafkaSenderInstaller extends SenderInstaller {
+    KafkaSenderInstaller(ObjectProvider<KvonceProperties> properties) {
         super(properties, KafkaOperations.class, ProducerFactory.class);
     }
 

@@ -1,8 +1,6 @@
 package io.kvonce.spring;
 
-import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
@@ -14,22 +12,20 @@ import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.errors.ApiException;
 import org.apache.kafka.common.errors.RetriableException;
 import org.jspecify.annotations.Nullable;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** The advice of one producer. It reports sends to {@link Sends}, and takes their callbacks off the I/O thread. */
 final class KafkaSender<K, V> implements MethodInterceptor {
     private final Producer<K, V> producer;
     private final KafkaCallbacks callbacks;
-    private final Runnable startFlush;
+    private final KafkaFlushes flushes;
     /** A Kafka transaction commits after the database does, so {@link CommitHooks} covers its sends. */
     private volatile boolean transactional;
 
-    KafkaSender(Producer<K, V> producer, KafkaCallbacks callbacks) {
+    KafkaSender(Producer<K, V> producer, KafkaCallbacks callbacks, KafkaFlushes flushes) {
         this.producer = producer;
         this.callbacks = callbacks;
-        // A flush has no timeout, and waits for every thread's records, so it gets a thread. No record
-        // lingers while it runs, so a single further flush can serve all who ask for one meanwhile.
-        Executor flusher = KafkaCallbacks.singleThread("kvonce-kafka-flush-", new ArrayBlockingQueue<>(1));
-        startFlush = () -> flusher.execute(producer::flush);
+        this.flushes = flushes;
     }
 
     @Override
@@ -49,6 +45,7 @@ final class KafkaSender<K, V> implements MethodInterceptor {
     }
 
     private @Nullable Object finishWithCallbacks(MethodInvocation call) throws Throwable {
+        flushes.noteApplicationFlush();
         Object result = call.proceed();
         callbacks.awaitQueued();
         return result;
@@ -63,7 +60,7 @@ final class KafkaSender<K, V> implements MethodInterceptor {
             return producer.send(record);
         }
         if (sends != null) {
-            sends.addFlush(startFlush);
+            sends.addFlush(flushes);
         }
         return new Send(sends, callback).start(record);
     }
@@ -81,6 +78,9 @@ final class KafkaSender<K, V> implements MethodInterceptor {
         private final @Nullable CompletableFuture<Void> response;
         /** Like Kafka's own future, this completes after the callback. */
         private final CompletableFuture<RecordMetadata> result = new CompletableFuture<>();
+        /** Only a transaction's callback could come too early. */
+        private final KafkaFlushes.@Nullable Lingering lingering =
+                TransactionSynchronizationManager.isActualTransactionActive() ? flushes.new Lingering() : null;
         /** The thread that is inside the producer's send method, if any. */
         private volatile @Nullable Thread sender;
 
@@ -141,6 +141,10 @@ final class KafkaSender<K, V> implements MethodInterceptor {
         private void finishWhenReleased(@Nullable RecordMetadata metadata, @Nullable Exception error) {
             if (sends != null) {
                 sends.awaitCallbackRelease();
+            }
+            if (lingering != null) {
+                CompletableFuture<Void> unknownEnd = new CompletableFuture<>();
+                lingering.awaitEnd(sends == null ? unknownEnd : sends.callbacksReleased());
             }
             finish(metadata, error);
         }

@@ -1,6 +1,7 @@
 package io.kvonce.spring;
 
 import java.time.Duration;
+import java.util.List;
 import org.apache.kafka.clients.producer.Producer;
 import org.apache.kafka.clients.producer.ProducerConfig;
 import org.apache.kafka.common.config.ConfigDef;
@@ -32,18 +33,26 @@ final class KafkaSenderInstaller extends SenderInstaller {
     }
 
     private static <K, V> void decorate(DefaultKafkaProducerFactory<K, V> factory) {
-        if (factory.getPostProcessors().stream().noneMatch(Decorator.class::isInstance)) {
-            factory.addPostProcessor(new Decorator<>(factory));
+        Decorator<K, V> decorator = new Decorator<>(factory);
+        if (factory.getPostProcessors().contains(decorator)) {
+            return;
         }
+        for (ProducerPostProcessor<K, V> existing : List.copyOf(factory.getPostProcessors())) {
+            if (existing instanceof Decorator) { // A copy of a factory inherits it, but can have other settings.
+                factory.removePostProcessor(existing);
+            }
+        }
+        factory.addPostProcessor(decorator);
     }
 
-    /** A factory's copies inherit this, and with it the original's limits. */
     private record Decorator<K, V>(ProducerFactory<K, V> factory) implements ProducerPostProcessor<K, V> {
         @Override
         public Producer<K, V> apply(Producer<K, V> producer) {
             KafkaCallbacks callbacks = new KafkaCallbacks(setting(ProducerConfig.BUFFER_MEMORY_CONFIG),
                     Duration.ofMillis(setting(ProducerConfig.MAX_BLOCK_MS_CONFIG)));
-            return Decorators.wrap(producer, new KafkaSender<>(producer, callbacks));
+            KafkaFlushes flushes =
+                    new KafkaFlushes(producer, Duration.ofMillis(setting(ProducerConfig.LINGER_MS_CONFIG)));
+            return Decorators.wrap(producer, new KafkaSender<>(producer, callbacks, flushes));
         }
 
         private long setting(String name) {

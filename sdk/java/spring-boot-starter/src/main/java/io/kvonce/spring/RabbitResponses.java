@@ -47,10 +47,6 @@ final class RabbitResponses implements ConfirmListener, ShutdownListener {
         ThrowingConsumer.<Channel>of(Channel::abort).accept(channel);
     }
 
-    boolean areDue() {
-        return !waiting.isEmpty();
-    }
-
     /** Returns a future that completes when no message so far waits any longer. */
     CompletableFuture<Void> finished() {
         return CompletableFuture.allOf(waiting.values().toArray(CompletableFuture<?>[]::new))

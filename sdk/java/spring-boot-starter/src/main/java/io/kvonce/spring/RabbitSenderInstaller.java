@@ -1,5 +1,8 @@
 package io.kvonce.spring;
 
+import com.rabbitmq.client.Channel;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
@@ -13,13 +16,18 @@ import org.springframework.aop.ProxyMethodInvocation;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.aop.target.SingletonTargetSource;
 import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.core.InfrastructureProxy;
 
 /**
  * Gives the application's templates a {@link RabbitSender} as their channel, while their thread has
  * {@link Sends}. It wraps their connection factory, because no hook of a template shows the channel.
  */
-final class RabbitSenderInstaller extends SenderInstaller {
+final class RabbitSenderInstaller extends SenderInstaller implements SmartInitializingSingleton {
+    /** Startup code often casts a template's factory, or builds other beans on it, so it sees the original. */
+    private final Queue<RabbitTemplate> unwrapped = new ConcurrentLinkedQueue<>();
+    private volatile boolean started;
+
     RabbitSenderInstaller(ObjectProvider<KvonceProperties> properties) {
         super(properties, AmqpTemplate.class);
     }
@@ -29,8 +37,25 @@ final class RabbitSenderInstaller extends SenderInstaller {
 
     @Override
     void watch(Object sender) {
-        if (sender instanceof RabbitTemplate template && template.getConnectionFactory() != null) {
-            template.setConnectionFactory(wrap(template.getConnectionFactory()));
+        if (sender instanceof RabbitTemplate template) {
+            unwrapped.add(template);
+        }
+        if (started) {
+            wrapTemplates();
+        }
+    }
+
+    @Override
+    public void afterSingletonsInstantiated() {
+        started = true;
+        wrapTemplates();
+    }
+
+    private void wrapTemplates() {
+        for (RabbitTemplate template = unwrapped.poll(); template != null; template = unwrapped.poll()) {
+            if (template.getConnectionFactory() != null) {
+                template.setConnectionFactory(wrap(template.getConnectionFactory()));
+            }
         }
     }
 
@@ -89,21 +114,19 @@ final class RabbitSenderInstaller extends SenderInstaller {
                 return result;
             }
             if (result instanceof Connection connection) {
-                return Decorators.wrap(connection, new ConnectionAdvice(connection));
+                return Decorators.wrap(connection, RabbitSenderInstaller::wrapChannel);
             }
             // That is the factory of a separate connection for publishers, or a router's target.
             return result instanceof ConnectionFactory other ? wrap(other) : result;
         }
     }
 
-    private record ConnectionAdvice(Connection connection) implements MethodInterceptor {
-        @Override
-        public @Nullable Object invoke(MethodInvocation call) throws Throwable {
-            Sends sends = Sends.current();
-            // The commit of a transactional channel confirms its sends.
-            boolean plainChannel = call.getMethod().getName().equals("createChannel")
-                    && Boolean.FALSE.equals(call.getArguments()[0]);
-            return sends != null && plainChannel ? RabbitSender.channel(sends, connection) : call.proceed();
+    /** The advice of a connection. The commit of a transactional channel confirms its sends. */
+    private static @Nullable Object wrapChannel(MethodInvocation call) throws Throwable {
+        Object result = call.proceed();
+        if (result instanceof Channel channel && Boolean.FALSE.equals(call.getArguments()[0])) {
+            return Decorators.wrap(channel, new RabbitSender(channel));
         }
+        return result;
     }
 }

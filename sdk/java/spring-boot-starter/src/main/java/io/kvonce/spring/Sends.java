@@ -4,9 +4,7 @@ import io.kvonce.Action;
 import io.kvonce.KvonceException;
 import io.kvonce.Outcome;
 import java.time.Duration;
-import java.util.HashMap;
 import java.util.HashSet;
-import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -23,23 +21,18 @@ import org.jspecify.annotations.Nullable;
  */
 final class Sends {
     /** A transaction holds its locks while it waits. */
-    static final Duration LIMIT_IN_TRANSACTION = Duration.ofSeconds(10);
+    private static final Duration LIMIT_IN_TRANSACTION = Duration.ofSeconds(10);
     /** A commit that hangs must not stop all callbacks of a producer. */
     private static final Duration CALLBACK_HOLD_LIMIT = Duration.ofSeconds(30);
     private static final ThreadLocal<@Nullable Sends> CURRENT = new ThreadLocal<>();
 
     private final Set<CompletableFuture<?>> unfinished = ConcurrentHashMap.newKeySet();
     private final Set<Runnable> flushes = new HashSet<>();
-    private final Map<Object, Borrowed> borrowed = new HashMap<>();
+    private final CompletableFuture<Void> callbacksReleased = new CompletableFuture<>();
     private @Nullable Sends outer;
     private boolean timedOut;
     private volatile @Nullable RuntimeException failure;
-    private volatile @Nullable CompletableFuture<Void> callbacksReleased;
-
-    /** Something that a sender keeps for its next send, such as a channel. */
-    interface Borrowed {
-        void giveBack();
-    }
+    private volatile boolean holdsCallbacks;
 
     /** Collects this thread's sends until {@link #end}. */
     void begin() {
@@ -99,10 +92,18 @@ final class Sends {
      */
     void awaitBeforeCommit() {
         if (!unfinished.isEmpty()) {
-            callbacksReleased = new CompletableFuture<Void>()
-                    .completeOnTimeout(null, CALLBACK_HOLD_LIMIT.toMillis(), TimeUnit.MILLISECONDS);
+            holdsCallbacks = true;
+            callbacksReleased.completeOnTimeout(null, CALLBACK_HOLD_LIMIT.toMillis(), TimeUnit.MILLISECONDS);
         }
-        await(LIMIT_IN_TRANSACTION.toMillis());
+        await(timedOut ? 0 : LIMIT_IN_TRANSACTION.toMillis());
+    }
+
+    /** Waits for some responses while the method runs. It leaves failures to the final wait, and times out once. */
+    void awaitEarly(CompletableFuture<Void> responses) {
+        if (!timedOut) {
+            timedOut = responses.thenApply(nothing -> false)
+                    .completeOnTimeout(true, LIMIT_IN_TRANSACTION.toMillis(), TimeUnit.MILLISECONDS).join();
+        }
     }
 
     private void await(long limitMillis) {
@@ -121,7 +122,8 @@ final class Sends {
             finished().get(limitMillis, TimeUnit.MILLISECONDS);
         } catch (TimeoutException e) {
             timedOut = true;
-            throw new RetryLater("the broker has not confirmed a send within " + limitMillis / 1000 + " s");
+            throw new RetryLater("the broker has not confirmed a send within "
+                    + LIMIT_IN_TRANSACTION.toSeconds() + " s");
         } catch (InterruptedException | ExecutionException e) {
             interrupted = true;
             throw new RetryLater("the wait for the confirmation of a send was interrupted", e);
@@ -144,35 +146,23 @@ final class Sends {
     /** Blocks a callback of these sends while a commit holds it back. */
     void awaitCallbackRelease() {
         for (Sends each = this; each != null; each = each.outer) {
-            CompletableFuture<Void> released = each.callbacksReleased;
-            if (released != null) {
-                released.join();
+            if (each.holdsCallbacks) {
+                each.callbacksReleased.join();
             }
         }
     }
 
+    /** Returns a future that completes with the commit, the rollback or the end of the attempt. */
+    CompletableFuture<Void> callbacksReleased() {
+        return callbacksReleased;
+    }
+
     void releaseCallbacks() {
-        CompletableFuture<Void> released = callbacksReleased;
-        if (released != null) {
-            released.complete(null);
-        }
-    }
-
-    /** Keeps something until {@link #take} asks for its key, or until the end. */
-    void keep(Object key, Borrowed item) {
-        Borrowed displaced = borrowed.put(key, item);
-        if (displaced != null && displaced != item) {
-            displaced.giveBack();
-        }
-    }
-
-    @Nullable Borrowed take(Object key) {
-        return borrowed.remove(key);
+        callbacksReleased.complete(null);
     }
 
     void end() {
         CURRENT.set(outer);
         releaseCallbacks();
-        borrowed.values().forEach(Borrowed::giveBack);
     }
 }

@@ -3,6 +3,7 @@ package io.kvonce.spring;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.catchThrowable;
 
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -13,6 +14,8 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.producer.BufferExhaustedException;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.util.function.ThrowingConsumer;
 
 /** The application's callbacks work as they do without a commit that waits for their sends. */
@@ -36,6 +39,37 @@ class KafkaCallbacksTest extends WithKafkaReplies {
         send("a", "b");
         awaitCount("applied", 2);
         awaitLedger("a sent", "b sent");
+    }
+
+    /** Commits a transaction on another thread, which flushes this thread's records too. */
+    private void letAnotherListenerFlush() {
+        CompletableFuture.runAsync(() -> inTransaction(() -> once("other", () -> reply("other")))).join();
+    }
+
+    @Test
+    void isNotHastenedByTheFlushOfAnotherListener() {
+        start(List.of(), LINGER);
+        inTransaction(() -> once("a", () -> {
+            script.jdbc.update("INSERT INTO ledger (body) VALUES ('a')");
+            reply("a").thenRun(() -> append("a", " sent"));
+            letAnotherListenerFlush();
+            assertThat(storedReplies()).containsExactly("a", "other");
+        }));
+        awaitLedger("a sent");
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void aTransactionCanAwaitASendThatAnotherListenerHasFlushed(boolean flushes) {
+        start(List.of(), flushes ? LINGER : "spring.kafka.producer.properties.linger.ms=1000");
+        inTransaction(() -> {
+            CompletableFuture<?> sent = reply("a");
+            letAnotherListenerFlush();
+            if (flushes) {
+                assertThat(CompletableFuture.runAsync(template()::flush)).succeedsWithin(Duration.ofMinutes(1));
+            }
+            assertThat(sent).succeedsWithin(Duration.ofMinutes(1));
+        });
     }
 
     @Test

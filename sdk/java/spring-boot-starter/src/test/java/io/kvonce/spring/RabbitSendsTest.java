@@ -13,12 +13,14 @@ import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
+import org.springframework.amqp.core.AmqpAdmin;
 import org.springframework.amqp.rabbit.annotation.RabbitListener;
 import org.springframework.amqp.rabbit.connection.CachingConnectionFactory;
 import org.springframework.amqp.rabbit.connection.ConnectionFactory;
 import org.springframework.amqp.rabbit.connection.SimpleResourceHolder;
 import org.springframework.amqp.rabbit.connection.SimpleRoutingConnectionFactory;
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
+import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.annotation.Bean;
 import org.springframework.expression.common.LiteralExpression;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -142,6 +144,32 @@ class RabbitSendsTest extends WithBroker<RabbitBroker> {
         });
         assertThat(storedReplies()).isEqualTo(bodies);
         assertThat(template().execute(Channel::isOpen)).isTrue();
+    }
+
+    @Test
+    void letsTheMethodUseTheOnlyChannelAfterASend() throws Exception {
+        createReplyQueue(Map.of());
+        start(List.of(), "spring.rabbitmq.cache.channel.size=1", "spring.rabbitmq.cache.channel.checkout-timeout=5s");
+        app.getBean(TransactionTemplate.class).executeWithoutResult(status ->
+                app.getBean(Inbox.class).once(name, Message.of("a"), () -> {
+                    template().convertAndSend(replies, "a");
+                    // The broker closes the channel of this query.
+                    assertThat(app.getBean(AmqpAdmin.class).getQueueInfo("missing-" + name)).isNull();
+                }));
+        assertThat(storedReplies()).containsExactly("a");
+    }
+
+    static class Tuning {
+        @Autowired
+        void tune(RabbitTemplate template) {
+            ((CachingConnectionFactory) template.getConnectionFactory()).setChannelCacheSize(3);
+        }
+    }
+
+    @Test
+    void letsStartupCodeCastTheTemplatesFactory() throws Exception {
+        start(List.of(RabbitTest.Plain.class, Tuning.class));
+        requireConfirmation(body -> template().convertAndSend(replies, body));
     }
 
     @Test

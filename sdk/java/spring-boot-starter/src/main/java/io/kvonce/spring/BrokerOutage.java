@@ -21,11 +21,14 @@ final class BrokerOutage {
         return isKafkaAway(error) || isRabbitAway(error);
     }
 
-    /** Kafka also reports a missing topic or partition as a timeout, and the partition only in its text. */
     private static boolean isKafkaAway(Throwable error) {
-        boolean missingPartition = Failure.causes(error)
+        return has(error, KAFKA_RETRIABLE) && !isMissingDestination(error);
+    }
+
+    /** Kafka reports a missing topic or partition as a timeout, and names the partition only in its text. */
+    static boolean isMissingDestination(Throwable error) {
+        return has(error, KAFKA_UNKNOWN_TOPIC) || Failure.causes(error)
                 .anyMatch(cause -> String.valueOf(cause.getMessage()).contains(" with partition count "));
-        return has(error, KAFKA_RETRIABLE) && !has(error, KAFKA_UNKNOWN_TOPIC) && !missingPartition;
     }
 
     private static boolean isRabbitAway(Throwable error) {

@@ -22,6 +22,7 @@ final class RabbitResponses implements ConfirmListener, ShutdownListener {
 
     final Channel channel;
     private final NavigableMap<Long, CompletableFuture<Void>> waiting = new ConcurrentSkipListMap<>();
+    private volatile boolean confirmedAny;
 
     RabbitResponses(Channel channel) {
         this.channel = channel;
@@ -37,14 +38,19 @@ final class RabbitResponses implements ConfirmListener, ShutdownListener {
             waiting.remove(number);
             if (error instanceof TimeoutException) {
                 response.completeExceptionally(Sends.outage(BROKER, error));
-                CompletableFuture.runAsync(this::discardChannel);
+                CompletableFuture.runAsync(this::discardIfOutOfStep);
             }
         });
     }
 
-    /** The next attempt must not get a channel that confirms nothing. */
-    private void discardChannel() {
-        ThrowingConsumer.<Channel>of(Channel::abort).accept(channel);
+    /**
+     * After a publish that has thrown an exception, the client's numbers can stay ahead of the broker's.
+     * A silent channel is kept, because a broker with an alarm would not open another.
+     */
+    private void discardIfOutOfStep() {
+        if (confirmedAny) {
+            ThrowingConsumer.<Channel>of(Channel::abort).accept(channel);
+        }
     }
 
     /** Returns a future that completes when no message so far waits any longer. */
@@ -63,6 +69,7 @@ final class RabbitResponses implements ConfirmListener, ShutdownListener {
 
     @Override
     public void handleAck(long number, boolean multiple) {
+        confirmedAny = true;
         covered(number, multiple).forEach(response -> response.complete(null));
     }
 

@@ -27,7 +27,7 @@ final class Sends {
     private static final ThreadLocal<@Nullable Sends> CURRENT = new ThreadLocal<>();
 
     private final Set<CompletableFuture<?>> unfinished = ConcurrentHashMap.newKeySet();
-    private final Set<Runnable> flushes = new HashSet<>();
+    private final Set<Runnable> preparations = new HashSet<>();
     private final CompletableFuture<Void> callbacksReleased = new CompletableFuture<>();
     private @Nullable Sends outer;
     private boolean timedOut;
@@ -74,10 +74,10 @@ final class Sends {
         recorded.thenRun(() -> unfinished.remove(recorded));
     }
 
-    /** Adds an action that makes a producer send at once. It must not block. */
-    void addFlush(Runnable flush) {
+    /** Adds an action that precedes the wait, such as a producer's flush. It must not block. */
+    void beforeWaiting(Runnable action) {
         for (Sends each = this; each != null; each = each.outer) {
-            each.flushes.add(flush);
+            each.preparations.add(action);
         }
     }
 
@@ -108,7 +108,7 @@ final class Sends {
 
     private void await(long limitMillis) {
         if (!unfinished.isEmpty()) {
-            flushes.forEach(Runnable::run);
+            preparations.forEach(Runnable::run);
             awaitResponses(limitMillis);
         }
         if (failure != null) {

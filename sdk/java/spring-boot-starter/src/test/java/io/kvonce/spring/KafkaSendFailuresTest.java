@@ -19,6 +19,8 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.transaction.annotation.Transactional;
@@ -164,12 +166,15 @@ class KafkaSendFailuresTest extends WithKafkaReplies {
         awaitLedger("a");
     }
 
-    @Test
-    void failsTheTransactionForASendWhoseFailureNobodySees() {
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void failsTheTransactionForAnImmediateFailureThatIsNotThrown(boolean hasCallback) {
         start(List.of());
+        ProducerRecord<Object, Object> oversized = replyRecord("x".repeat(2_000_000));
         Throwable error = catchThrowable(() -> inTransaction(() -> once("a", () -> {
             script.jdbc.update("INSERT INTO ledger (body) VALUES ('a')");
-            template().execute(producer -> producer.send(replyRecord("x".repeat(2_000_000))));
+            template().execute(producer ->
+                    hasCallback ? producer.send(oversized, (metadata, failure) -> { }) : producer.send(oversized));
         })));
         assertThat(error).isInstanceOf(KvonceException.class).hasMessageContaining("max.request.size");
         assertThat(Inbox.isOutage(error)).isFalse();

@@ -1,0 +1,136 @@
+package io.kvonce.spring;
+
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import org.apache.kafka.clients.producer.BufferExhaustedException;
+import org.apache.kafka.clients.producer.Callback;
+import org.apache.kafka.clients.producer.Producer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.errors.ApiException;
+import org.apache.kafka.common.errors.RetriableException;
+import org.jspecify.annotations.Nullable;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** One record on its way. Its response goes to {@link Sends} at once, and to the application's callback later. */
+final class KafkaSend implements Callback {
+    private final @Nullable Sends sends;
+    private final @Nullable Callback callback;
+    private final KafkaCallbacks callbacks;
+    /** What the commit waits for, if there is one. */
+    private final @Nullable CompletableFuture<Void> response;
+    /** Only a transaction's callback could come too early. */
+    private final KafkaFlushes.@Nullable Lingering lingering;
+    private final Result result = new Result();
+    /** The thread that is inside the producer's send method, if any. */
+    private volatile @Nullable Thread sender;
+
+    /** Like Kafka's own future, this completes after the callback. */
+    private final class Result extends CompletableFuture<RecordMetadata> {
+        /** A template calls this for a record that has failed at once, and throws the failure to its caller. */
+        @Override
+        public RecordMetadata get() throws InterruptedException, ExecutionException {
+            if (isDone()) {
+                leaveFailureToCaller();
+            }
+            return super.get();
+        }
+    }
+
+    KafkaSend(@Nullable Sends sends, @Nullable Callback callback, KafkaCallbacks callbacks, KafkaFlushes flushes) {
+        this.sends = sends;
+        this.callback = callback;
+        this.callbacks = callbacks;
+        response = sends == null ? null : sends.add();
+        lingering = TransactionSynchronizationManager.isActualTransactionActive() ? flushes.new Lingering() : null;
+        if (sends != null) {
+            sends.beforeWaiting(flushes);
+        }
+    }
+
+    <K, V> Future<RecordMetadata> start(Producer<K, V> producer, ProducerRecord<K, V> record) {
+        sender = Thread.currentThread();
+        try {
+            if (callback == null || callbacks.awaitRoom()) {
+                producer.send(record, this);
+            } else {
+                onCompletion(null, new BufferExhaustedException("the callbacks of earlier sends fill "
+                        + "buffer.memory, and none has finished within max.block.ms"));
+            }
+            return result;
+        } catch (RuntimeException | Error e) {
+            leaveFailureToCaller();
+            throw e;
+        } finally {
+            sender = null;
+        }
+    }
+
+    @Override
+    public void onCompletion(@Nullable RecordMetadata metadata, @Nullable Exception error) {
+        if (Thread.currentThread() == sender) {
+            // The record was never accepted. Only the wait can tell whether the caller has been told.
+            if (sends != null) {
+                sends.beforeWaiting(() -> respond(error));
+            }
+            finish(metadata, error);
+            return;
+        }
+        respond(error); // A method that awaits the callback must not find the send unfinished.
+        if (callback == null) {
+            finish(metadata, error);
+        } else {
+            callbacks.add(metadata, () -> finishWhenReleased(metadata, error));
+        }
+    }
+
+    /** The caller may handle a failure that the send throws, so the commit must ignore it. */
+    private void leaveFailureToCaller() {
+        respond(null);
+    }
+
+    /** Only the first call has an effect. */
+    private void respond(@Nullable Exception error) {
+        if (response == null) {
+            return;
+        }
+        if (error == null) {
+            response.complete(null);
+        } else {
+            response.completeExceptionally(classify(error));
+        }
+    }
+
+    private static RuntimeException classify(Exception error) {
+        // Other exceptions than the protocol's describe the producer's state, as when it is closed.
+        boolean rejected = error instanceof ApiException && !(error instanceof RetriableException);
+        return rejected || BrokerOutage.isMissingDestination(error)
+                ? Sends.rejection("Kafka", error) : Sends.outage("Kafka", error);
+    }
+
+    private void finishWhenReleased(@Nullable RecordMetadata metadata, @Nullable Exception error) {
+        if (sends != null) {
+            sends.awaitCallbackRelease();
+        }
+        if (lingering != null) {
+            CompletableFuture<Void> unknownEnd = new CompletableFuture<>();
+            lingering.awaitEnd(sends == null ? unknownEnd : sends.callbacksReleased());
+        }
+        finish(metadata, error);
+    }
+
+    private void finish(@Nullable RecordMetadata metadata, @Nullable Exception error) {
+        try {
+            if (callback != null) {
+                callback.onCompletion(metadata, error);
+            }
+        } finally {
+            if (error == null) {
+                result.complete(metadata);
+            } else {
+                result.completeExceptionally(error);
+            }
+        }
+    }
+}

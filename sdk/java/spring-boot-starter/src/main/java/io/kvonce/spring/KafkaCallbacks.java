@@ -120,7 +120,7 @@ final class KafkaCallbacks {
     }
 
     /**
-     * Returns whether a sender may go on. While the queue is full, each callback that finishes admits
+     * Returns whether a sender may continue. While the queue is full, each callback that finishes admits
      * one send. The wait has a limit, because the sender may hold the lock that a callback needs.
      */
     boolean awaitRoom() {

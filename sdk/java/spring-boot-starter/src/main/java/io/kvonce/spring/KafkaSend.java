@@ -13,7 +13,7 @@ import org.apache.kafka.common.errors.RetriableException;
 import org.jspecify.annotations.Nullable;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** One record on its way. Its response goes to {@link Sends} at once, and to the application's callback later. */
+/** One record in flight. Its response goes to {@link Sends} at once, and to the application's callback later. */
 final class KafkaSend implements Callback {
     private final @Nullable Sends sends;
     private final @Nullable Callback callback;

@@ -3,6 +3,8 @@ package io.kvonce.spring;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import org.apache.kafka.clients.producer.BufferExhaustedException;
 import org.apache.kafka.clients.producer.Callback;
 import org.apache.kafka.clients.producer.Producer;
@@ -28,13 +30,24 @@ final class KafkaSend implements Callback {
 
     /** Like Kafka's own future, this completes after the callback. */
     private final class Result extends CompletableFuture<RecordMetadata> {
-        /** A template calls this for a record that has failed at once, and throws the failure to its caller. */
         @Override
         public RecordMetadata get() throws InterruptedException, ExecutionException {
+            noteRead();
+            return super.get();
+        }
+
+        @Override
+        public RecordMetadata get(long timeout, TimeUnit unit)
+                throws InterruptedException, ExecutionException, TimeoutException {
+            noteRead();
+            return super.get(timeout, unit);
+        }
+
+        /** A template reads the result of a record that has failed at once, and throws the failure to its caller. */
+        private void noteRead() {
             if (isDone()) {
                 leaveFailureToCaller();
             }
-            return super.get();
         }
     }
 

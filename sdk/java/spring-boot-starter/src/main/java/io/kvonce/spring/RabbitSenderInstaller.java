@@ -7,14 +7,10 @@ import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
 import org.jspecify.annotations.Nullable;
 import org.springframework.amqp.core.AmqpTemplate;
-import org.springframework.amqp.rabbit.connection.AbstractRoutingConnectionFactory;
 import org.springframework.amqp.rabbit.connection.Connection;
 import org.springframework.amqp.rabbit.connection.ConnectionFactory;
-import org.springframework.amqp.rabbit.connection.SimpleResourceHolder;
+import org.springframework.amqp.rabbit.connection.RoutingConnectionFactory;
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
-import org.springframework.aop.ProxyMethodInvocation;
-import org.springframework.aop.framework.ProxyFactory;
-import org.springframework.aop.target.SingletonTargetSource;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.core.InfrastructureProxy;
@@ -59,48 +55,12 @@ final class RabbitSenderInstaller extends SenderInstaller implements SmartInitia
         }
     }
 
+    /** A router must keep its identity, because applications bind their lookup keys to it. */
     private static ConnectionFactory wrap(ConnectionFactory factory) {
-        if (factory instanceof Wrapped) {
+        if (factory instanceof Wrapped || factory instanceof RoutingConnectionFactory) {
             return factory;
         }
-        if (factory instanceof AbstractRoutingConnectionFactory router) {
-            return wrapRouter(router);
-        }
         return Decorators.wrap(factory, new FactoryAdvice(factory), Wrapped.class);
-    }
-
-    /** A template ignores its selector expression unless its factory has this superclass. */
-    private static ConnectionFactory wrapRouter(AbstractRoutingConnectionFactory router) {
-        ProxyFactory proxy = new ProxyFactory(Wrapped.class);
-        proxy.setProxyTargetClass(true);
-        proxy.setTargetSource(new SingletonTargetSource(router) {
-            private static final long serialVersionUID = 1L;
-
-            @Override
-            public Class<?> getTargetClass() {
-                return AbstractRoutingConnectionFactory.class; // The router's own class may be final.
-            }
-        });
-        proxy.addAdvice(new KeyForwarder(router));
-        proxy.addAdvice(new FactoryAdvice(router));
-        return (ConnectionFactory) proxy.getProxy(RabbitSenderInstaller.class.getClassLoader());
-    }
-
-    /** Applications bind their lookup key to the template's factory, but a router looks for its own. */
-    private record KeyForwarder(AbstractRoutingConnectionFactory router) implements MethodInterceptor {
-        @Override
-        public @Nullable Object invoke(MethodInvocation call) throws Throwable {
-            Object key = SimpleResourceHolder.get(((ProxyMethodInvocation) call).getProxy());
-            if (key == null) {
-                return call.proceed();
-            }
-            SimpleResourceHolder.push(router, key);
-            try {
-                return call.proceed();
-            } finally {
-                SimpleResourceHolder.pop(router);
-            }
-        }
     }
 
     private record FactoryAdvice(ConnectionFactory factory) implements MethodInterceptor {
@@ -116,7 +76,7 @@ final class RabbitSenderInstaller extends SenderInstaller implements SmartInitia
             if (result instanceof Connection connection) {
                 return Decorators.wrap(connection, RabbitSenderInstaller::wrapChannel);
             }
-            // That is the factory of a separate connection for publishers, or a router's target.
+            // That is the factory of a separate connection for publishers.
             return result instanceof ConnectionFactory other ? wrap(other) : result;
         }
     }

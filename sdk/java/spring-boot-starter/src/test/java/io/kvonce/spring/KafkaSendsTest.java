@@ -17,6 +17,8 @@ import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
 import java.util.regex.Pattern;
 import javax.sql.DataSource;
 import org.apache.kafka.clients.producer.Producer;
@@ -158,6 +160,8 @@ class KafkaSendsTest extends WithKafkaReplies {
         script.action = body -> {
             assertThat(catchThrowable(() -> template().send(replies, new Object()))).hasMessageContaining("convert");
             assertThat(catchThrowable(() -> reply("x".repeat(2_000_000)))).hasMessageContaining("Send failed");
+            Future<?> failed = template().execute(producer -> producer.send(replyRecord("x".repeat(2_000_000))));
+            assertThat(catchThrowable(() -> failed.get(1, TimeUnit.MINUTES))).hasMessageContaining("max.request.size");
             CompletableFuture.runAsync(() -> reply("another thread")).join();
         };
         send("a");

@@ -22,7 +22,6 @@ import org.springframework.amqp.rabbit.connection.SimpleRoutingConnectionFactory
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.annotation.Bean;
-import org.springframework.expression.common.LiteralExpression;
 import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.util.function.ThrowingConsumer;
 
@@ -78,34 +77,26 @@ class RabbitSendsTest extends WithBroker<RabbitBroker> {
     }
 
     static class Routing {
+        final SimpleRoutingConnectionFactory router = new SimpleRoutingConnectionFactory();
+
         @Bean
         RabbitTemplate rabbitTemplate(ConnectionFactory connections) {
-            var router = new SimpleRoutingConnectionFactory();
             router.setTargetConnectionFactories(Map.of("tenant", connections));
-            RabbitTemplate template = new RabbitTemplate(router);
-            template.setSendConnectionFactorySelectorExpression(new LiteralExpression("tenant"));
-            return template;
+            return new RabbitTemplate(router);
         }
     }
 
     @Test
-    void confirmsTheSendOfARoutingTemplate() throws Exception {
-        start(List.of(RabbitTest.Plain.class, Routing.class));
-        requireConfirmation(body -> template().convertAndSend(replies, body));
-    }
-
-    @Test
-    void routesByAKeyThatIsBoundToTheTemplatesFactory() throws Exception {
-        start(List.of(RabbitTest.Plain.class, Routing.class));
-        template().setSendConnectionFactorySelectorExpression(null);
-        requireConfirmation(body -> {
-            SimpleResourceHolder.bind(template().getConnectionFactory(), "tenant");
-            try {
-                template().convertAndSend(replies, body);
-            } finally {
-                SimpleResourceHolder.unbind(template().getConnectionFactory());
-            }
-        });
+    void keepsARoutersKeysVisibleToItsOtherUsers() throws Exception {
+        createReplyQueue(Map.of());
+        start(Routing.class);
+        SimpleResourceHolder.bind(template().getConnectionFactory(), "tenant");
+        try {
+            new RabbitTemplate(app.getBean(Routing.class).router).convertAndSend(replies, "a");
+        } finally {
+            SimpleResourceHolder.unbind(template().getConnectionFactory());
+        }
+        eventually(() -> assertThat(broker.channel.messageCount(replies)).isOne());
     }
 
     @Test

@@ -34,9 +34,11 @@ func (l local) metrics(t require.TestingT, query ...string) string {
 }
 
 // notAMetric matches names that look like metrics: the tables of the SQL inbox and outbox, their
-// prefixes, partitions and indexes, a Python method and a test file.
+// prefixes, partitions and indexes, a Python method, a test file and the field of Spring's
+// follow-up mark.
 var notAMetric = regexp.MustCompile(
-	`^kvonce_inbox(_|_messages(_p|_expiry)?|_unpartitioned|_entities|_failures|_schema)?$|^kvonce_outbox|^process_(batch|test)$`)
+	`^kvonce_inbox(_|_messages(_p|_expiry)?|_unpartitioned|_entities|_failures|_schema)?$|^kvonce_outbox` +
+		`|^process_(batch|test)$|^kvonce_follow_up$`)
 
 // occasionalMetric matches the metrics that appear only after an event, or while a condition holds.
 var occasionalMetric = regexp.MustCompile(`^kvonce_(raft_.*|warning|full_in_seconds)$`)

@@ -56,6 +56,8 @@ func (e *engine) releaseUnapplied() {
 		switch {
 		case !c.attempts.noEffect():
 			// The request may have run, so it must stay with its registration.
+		case c == c.identity.probe:
+			// The registration cannot end until its probe has a response.
 		case !e.mayOutliveRegistration(c):
 			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), NotApplied, ""), 0)
 		default:

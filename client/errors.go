@@ -93,7 +93,8 @@ var (
 	ErrJournalFailed = codes.Sentinel("ErrJournalFailed", "journal failed")
 	// ErrJournalOutdated means that the journal is an old copy that lacks later requests.
 	ErrJournalOutdated = codes.Sentinel("ErrJournalOutdated", "journal is outdated")
-	// ErrLabelUsed means that the label already belongs to a different command.
+	// ErrLabelUsed means that the label already belongs to a different command, which may have been
+	// applied. Its outcome is [Unknown]. Do not repeat the write; call [Client.Recall].
 	ErrLabelUsed = codes.Sentinel("ErrLabelUsed", "label is already used for a different command")
 )
 

@@ -20,6 +20,8 @@ type recorder struct {
 	labeled map[string]*call
 	// now is the latest cluster time seen in a response, in milliseconds.
 	now uint64
+	// probed is closed when the check of a resumed journal ends. It is nil if no check is pending.
+	probed chan struct{}
 }
 
 func (r *recorder) record(c journal.Change) {
@@ -48,6 +50,14 @@ func (r *recorder) resolved(c *call) {
 	c.decision = nil
 	if c.label != "" {
 		delete(r.labeled, c.label)
+	}
+}
+
+// endProbe wakes the calls that wait for the check of a resumed journal.
+func (r *recorder) endProbe() {
+	if r != nil && r.probed != nil {
+		close(r.probed)
+		r.probed = nil
 	}
 }
 
@@ -103,6 +113,7 @@ func (e *engine) restore(s *journal.State) error {
 	e.id, e.secret, e.eager = newIdentity(s.Secret, s.Registered), nil, false
 	e.id.resumed, e.id.ended = true, e.fromOldCluster(e.id)
 	e.id.window.restore(s)
+	e.recorder.probed = make(chan struct{})
 	for _, r := range s.Requests {
 		e.restoreCall(r)
 	}
@@ -172,6 +183,7 @@ func (e *engine) recordResponse(c *call, class responseClass, r *kvoncev1.Respon
 	}
 	if c == c.identity.probe && (class.final() || class == nonRetryable) {
 		c.identity.resumed = false
+		e.recorder.endProbe()
 	}
 	if code := outdatedBy(c, r); code != kvoncev1.Code_OK {
 		e.recorder.record(journal.Outdated(code.String()))
@@ -200,6 +212,7 @@ func (e *engine) stop(code Code, message string) {
 		e.stopped = &Error{Code: code, Message: message}
 		e.config.log.Error("client stopped", "code", code, "reason", message)
 	}
+	e.recorder.endProbe()
 	e.failUnsent(code, message)
 }
 
@@ -212,12 +225,13 @@ func (c *Client) persist(frame []*kvoncev1.Request) error {
 	return c.sync()
 }
 
-func (c *Client) sync() error {
-	return c.journal.Write(func() []journal.Change {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.engine.recorder.take()
-	})
+func (c *Client) sync() error { return c.journal.Write(c.takeChanges) }
+
+// takeChanges returns the changes that have not been written to the journal yet.
+func (c *Client) takeChanges() []journal.Change {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.engine.recorder.take()
 }
 
 // journalFailed stops the client after a journal write error. The given frame was not sent, and no

@@ -83,7 +83,7 @@ func TestLabeledCallRunsOnce(t *testing.T) {
 	_, err = c.Labeled("a").Increment(testCtx(t), "n", 2)
 	require.ErrorIs(t, err, ErrLabelUsed)
 	require.ErrorContains(t, err, "may have been applied")
-	require.Equal(t, NotApplied, OutcomeOf(err))
+	require.Equal(t, Unknown, OutcomeOf(err))
 	require.NoError(t, c.Forget(testCtx(t), "a"))
 	r, err = c.Labeled("a").Increment(testCtx(t), "n", 2)
 	require.NoError(t, err)

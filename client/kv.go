@@ -14,6 +14,8 @@ import (
 // the write was applied once. After an error, check [OutcomeOf] before repeating the write.
 type Commands struct {
 	submit func(context.Context, command) (Result, error)
+	// checkLabel fails if an earlier write may have used the label. It is nil without a label.
+	checkLabel func(ctx context.Context, op string) error
 }
 
 // command is a write request built by a method of Commands.
@@ -107,7 +109,7 @@ func milliseconds(what string, d time.Duration) (uint64, error) {
 func (c Commands) Put(ctx context.Context, key string, value []byte, options ...PutOption) (PutResult, error) {
 	p, err := putOf(key, value, options)
 	if err != nil {
-		return PutResult{}, invalidField("put", err.Error())
+		return PutResult{}, c.reject(ctx, "put", invalidField("put", err.Error()))
 	}
 	cmd := &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: p.Put}}
 	if p.ephemeral {
@@ -168,7 +170,7 @@ func (c Commands) DeleteRange(ctx context.Context, start, end string) (DeleteRes
 // delete all keys, use [Commands.DeleteRange].
 func (c Commands) DeletePrefix(ctx context.Context, prefix string) (DeleteResult, error) {
 	if prefix == "" {
-		return DeleteResult{}, keyEmpty("delete prefix")
+		return DeleteResult{}, c.reject(ctx, "delete prefix", keyEmpty("delete prefix"))
 	}
 	return c.DeleteRange(ctx, prefix, PrefixEnd(prefix))
 }
@@ -223,7 +225,7 @@ func (c Commands) SetSettings(ctx context.Context, settings map[string]uint64) (
 // submitForKey submits a single-key command, after checking that the key is not empty.
 func (c Commands) submitForKey(ctx context.Context, op, key string, cmd *kvoncev1.Command) (Result, error) {
 	if key == "" {
-		return Result{}, keyEmpty(op)
+		return Result{}, c.reject(ctx, op, keyEmpty(op))
 	}
 	return c.submit(ctx, command{op: op, pb: cmd})
 }

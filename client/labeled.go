@@ -14,16 +14,19 @@ import (
 //
 //	r, err := c.Labeled("order-17").Increment(ctx, "orders", 1)
 //
-// Repeating the call with the same journal returns the original response. The command is sent again
-// only if the earlier request is known not to have run and can no longer run, for example because
-// it was cancelled. A different command with the same label fails with [ErrLabelUsed]. The response
-// is journaled before the call returns. After [LabelRetention] or [Client.Forget], the command can
-// run again. A rejection such as [ErrKeySpaceFull] is a response too, so call Forget to retry it.
+// Repeating the call with the same journal returns the original response, which is journaled before
+// the call returns. A rejection such as [ErrKeySpaceFull] is a response too, so call
+// [Client.Forget] to retry it. After [LabelRetention] or Forget, the command can run again.
+//
+// If the label's earlier request is known not to have run and can no longer run, for example
+// because it was cancelled, any command may take the label. Otherwise a different command fails
+// with [ErrLabelUsed] and outcome [Unknown]. If your command can differ between attempts, because
+// it depends on a read or on the time, first call [Client.Recall].
 //
 // A repeated call may have a different fence (see [Commands.Fenced] and [OpCheckLock]). It still
 // returns the original response, unless that is [ErrLockLost]: then it is sent with the new fence.
 func (c *Client) Labeled(label string) Commands {
-	return Commands{submit: func(ctx context.Context, cmd command) (Result, error) {
+	submit := func(ctx context.Context, cmd command) (Result, error) {
 		x := newCommand(kindWrite, cmd)
 		x.label = label
 		release, err := c.claim(ctx, x)
@@ -32,14 +35,50 @@ func (c *Client) Labeled(label string) Commands {
 		}
 		defer release()
 		return c.labeled(ctx, x)
-	}}
+	}
+	checkLabel := func(ctx context.Context, op string) error { return c.checkUnused(ctx, op, label) }
+	return Commands{submit: submit, checkLabel: checkLabel}
+}
+
+// checkUnused returns an error unless any command may take the label.
+func (c *Client) checkUnused(ctx context.Context, op, label string) error {
+	x := newCall(kindWrite, op)
+	x.label = label
+	release, err := c.claim(ctx, x)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if err := c.awaitOtherCommand(ctx, x, c.unresolved(label)); err != nil {
+		return err
+	}
+	entry, err := c.find(x)
+	if err != nil {
+		return err
+	}
+	if entry.Answer != nil {
+		return x.labelUsed()
+	}
+	return nil
+}
+
+// reject returns the error for a command that is too invalid to submit. That error has the outcome
+// NotApplied, so it must not be returned if an earlier write with the same label may have run.
+func (c Commands) reject(ctx context.Context, op string, invalid error) error {
+	if c.checkLabel == nil {
+		return invalid
+	}
+	if err := c.checkLabel(ctx, op); err != nil {
+		return err
+	}
+	return invalid
 }
 
 // Forget removes a label from the journal so that it can be reused. It fails with outcome [Unknown]
 // while the label's write is unresolved.
 //
 // Use it to retry a rejected write. Do not use it after [ErrLabelUsed], because the label's first
-// command may have been applied, and could then be repeated.
+// command may have been applied, and could then be repeated. Call [Client.Recall] instead.
 func (c *Client) Forget(ctx context.Context, label string) error {
 	x := newCall(kindWrite, "forget")
 	x.label = label
@@ -113,9 +152,10 @@ func (c *Client) labeled(ctx context.Context, x *call) (Result, error) {
 		return Result{}, err
 	}
 	switch fences, same := x.repeats(entry.Command); {
-	case entry.Command != nil && !same:
+	case entry.Answer == nil: // No command with this label has run, and none can.
+	case !same:
 		return Result{}, x.labelUsed()
-	case entry.Answer != nil && !x.hasNewFence(entry):
+	case !x.hasNewFence(entry):
 		x.fences = fences
 		return c.replay(ctx, x, entry.Answer)
 	}
@@ -128,68 +168,115 @@ func (c *Client) labeled(ctx context.Context, x *call) (Result, error) {
 	return result, err
 }
 
+// labelUsed returns the error for a command whose label belongs to another. Its outcome is Unknown,
+// because the label stands for the caller's request, which the other command may have carried out.
 func (c *call) labelUsed() *Error {
-	return c.fail(CodeLabelUsed, NotApplied, "the label is already used for a different command, "+
-		"which may have been applied; check its outcome before you choose a new label")
+	return c.fail(CodeLabelUsed, Unknown, "the label belongs to a different command, which may have been applied; "+
+		"do not repeat this write, but call Recall to get the result of that command")
 }
 
-// awaitEarlier blocks until any earlier request with the same label as x is resolved. Such a
-// request comes from a caller that stopped waiting or from a process that was killed.
-func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
+// unresolved returns the unresolved request with a label, or nil. Such a request comes from a
+// caller that stopped waiting or from a process that was killed.
+func (c *Client) unresolved(label string) *call {
 	c.mu.Lock()
-	earlier := c.engine.recorder.labeled[x.label]
+	defer c.mu.Unlock()
+	return c.engine.recorder.labeled[label]
+}
+
+// awaitEarlier blocks until any earlier request with the same label as x is resolved.
+func (c *Client) awaitEarlier(ctx context.Context, x *call) error {
+	earlier := c.unresolved(x.label)
 	if earlier == nil {
-		c.mu.Unlock()
 		return nil
 	}
+	if !c.adopt(x, earlier) {
+		return c.awaitOtherCommand(ctx, x, earlier)
+	}
+	if err := c.awaitResolved(ctx, x, earlier); err != nil {
+		return &UnknownError{err: err, client: c, call: earlier}
+	}
+	return nil
+}
+
+// adopt reports whether x repeats an earlier request. If so, it makes that request return its
+// result in the form that the caller of x expects.
+func (c *Client) adopt(x, earlier *call) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	fences, same := x.repeats(earlier.command)
 	if same {
 		earlier.op, earlier.conditional, earlier.refreshes, earlier.fences = x.op, x.conditional, x.refreshes, fences
 	}
-	c.mu.Unlock()
-	if !same {
-		return x.labelUsed()
+	return same
+}
+
+// awaitOtherCommand is like awaitResolved for a request whose command differs from that of x. The
+// label belongs to that command until it is known never to run.
+func (c *Client) awaitOtherCommand(ctx context.Context, x, earlier *call) error {
+	unresolved := c.awaitResolved(ctx, x, earlier)
+	if unresolved == nil {
+		return nil
+	}
+	err := x.labelUsed()
+	err.Cause = unresolved.Cause
+	return err
+}
+
+// awaitResolved blocks until an earlier request, which may be nil, is resolved.
+func (c *Client) awaitResolved(ctx context.Context, x, earlier *call) *Error {
+	if earlier == nil {
+		return nil
 	}
 	select {
 	case <-earlier.done:
 		return nil
 	case <-ctx.Done():
-		c.mu.Lock()
-		err := earlier.noResponseError("an earlier request with this label is still unresolved")
-		if e := c.engine; e.stream == nil && e.connErr != nil {
-			err.Message += "; no connection: " + describeConnError(e.connErr.Error())
-		}
-		c.mu.Unlock()
-		err.Cause = grace.ContextError(ctx)
-		return &UnknownError{err: err, client: c, call: earlier}
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	err := earlier.noResponseError("an earlier request with this label is still unresolved")
+	if e := c.engine; e.stream == nil && e.connErr != nil {
+		err.Message += "; no connection: " + describeConnError(e.connErr.Error())
+	}
+	err.Op = x.op
+	err.Cause = grace.ContextError(ctx)
+	return err
 }
 
-// find flushes the pending changes to the journal and then looks up the label of x.
+const closedBeforeLookup = "the client was closed before the label was looked up"
+
+// find looks up the label of x, which must be claimed and have no unresolved request.
 func (c *Client) find(x *call) (journal.Entry, error) {
 	if c.closing.Load() {
-		return journal.Entry{}, x.fail(CodeClosed, Unknown, "the client was closed before the label was looked up")
+		return journal.Entry{}, x.fail(CodeClosed, Unknown, closedBeforeLookup)
 	}
-	err := c.sync()
-	if err != nil {
-		return journal.Entry{}, x.fail(CodeJournalFailed, Unknown, err.Error())
-	}
-	entry, err := c.journal.Find(x.label)
+	entry, err := c.journal.FindLatest(x.label, c.takeChanges)
 	if err != nil {
 		return entry, x.fail(CodeJournalFailed, Unknown, err.Error())
 	}
 	return entry, nil
 }
 
-// replay returns a response from the journal. It first sends a read to verify that it is connected
-// to the cluster that produced the response, because the write may never have been applied in
-// another cluster. It then looks up the label again, because switching to a restored cluster
-// updates the journal.
-func (c *Client) replay(ctx context.Context, x *call, response *kvoncev1.Response) (Result, error) {
-	read := &kvoncev1.Read{Kind: &kvoncev1.Read_Get{Get: &kvoncev1.Get{Key: []byte(x.label)}}, Consistency: kvoncev1.Consistency_SERIALIZABLE}
+// verifyCluster sends a read to verify that the client is connected to the journal's cluster, or to
+// one that has replaced it.
+func (c *Client) verifyCluster(ctx context.Context, x *call) *Error {
+	get := &kvoncev1.Get{Key: []byte(x.label)}
+	read := &kvoncev1.Read{Kind: &kvoncev1.Read_Get{Get: get}, Consistency: kvoncev1.Consistency_SERIALIZABLE}
+	_, err := c.do(ctx, newRead(x.op, read))
 	// A permission error also confirms that this is the right cluster.
-	if _, err := c.do(ctx, newRead(x.op, read)); err != nil && err.Code != wireCode(kvoncev1.Code_NOT_ALLOWED) {
-		err.Outcome, err.Message = Unknown, "the journal has a response, but its cluster could not be verified: "+err.Message
+	if err == nil || err.Code == wireCode(kvoncev1.Code_NOT_ALLOWED) {
+		return nil
+	}
+	err.Outcome = Unknown
+	err.Message = "the journal's cluster could not be verified: " + err.Message
+	return err
+}
+
+// replay returns a response from the journal. It first verifies the cluster, because the write may
+// never have been applied in another one. It then looks up the label again, because switching to a
+// restored cluster updates the journal.
+func (c *Client) replay(ctx context.Context, x *call, response *kvoncev1.Response) (Result, error) {
+	if err := c.verifyCluster(ctx, x); err != nil {
 		return Result{}, err
 	}
 	entry, err := c.find(x)
@@ -199,11 +286,16 @@ func (c *Client) replay(ctx context.Context, x *call, response *kvoncev1.Respons
 	if entry.Answer != nil { // The response is nil if the label was removed in the meantime.
 		response = entry.Answer
 	}
+	return x.replayed(response)
+}
+
+// replayed converts a journaled response into the values returned to the caller of c.
+func (c *call) replayed(response *kvoncev1.Response) (Result, error) {
 	response.Replayed = true
 	if classify(response) == appliedWithResponse {
-		return x.result(response, nil)
+		return c.result(response, nil)
 	}
-	return x.result(nil, responseError(x, "", response, outcomeOf(response.GetOutcome())))
+	return c.result(nil, responseError(c, "", response, outcomeOf(response.GetOutcome())))
 }
 
 // outcomeOf converts a protocol outcome. REFUSED maps to Unknown, because it describes only the

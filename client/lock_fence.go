@@ -23,13 +23,14 @@ func OpCheckLock(lockKey string) Op {
 // [Commands.SetSettings] cannot be fenced, so it returns an error.
 func (c Commands) Fenced(lockKey string) Commands {
 	check := []*kvoncev1.Op{OpCheckLock(lockKey).pb}
-	return Commands{submit: func(ctx context.Context, cmd command) (Result, error) {
+	return Commands{checkLabel: c.checkLabel, submit: func(ctx context.Context, cmd command) (Result, error) {
 		txn := asTxn(cmd.pb)
 		switch {
 		case lockKey == "":
-			return Result{}, invalidField(cmd.op, "the lock key is empty")
+			return Result{}, c.reject(ctx, cmd.op, invalidField(cmd.op, "the lock key is empty"))
 		case txn == nil:
-			return Result{}, invalidField(cmd.op, "only key-value writes can be fenced by a lock; use the client instead")
+			invalid := invalidField(cmd.op, "only key-value writes can be fenced by a lock; use the client instead")
+			return Result{}, c.reject(ctx, cmd.op, invalid)
 		}
 		cmd.fences++
 		cmd.pb = &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{

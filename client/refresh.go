@@ -31,7 +31,7 @@ func KeepTTL() PutOption { return keepTTLOption{} }
 // [OpRefresh] in a transaction that compares the key's [CreateRevision].
 func (c Commands) Refresh(ctx context.Context, key string, ttl time.Duration) (Meta, error) {
 	if key == "" {
-		return Meta{}, keyEmpty("refresh")
+		return Meta{}, c.reject(ctx, "refresh", keyEmpty("refresh"))
 	}
 	r, err := c.Txn().Then(OpRefresh(key, ttl)).submit(ctx, command{op: "refresh", refreshes: true})
 	return r.Meta, err

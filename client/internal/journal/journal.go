@@ -113,17 +113,20 @@ func prepare(tx *bbolt.Tx) error {
 	return errors.Join(b.Put(formatKey, encodeUint64(format)), dropOrphanedRequests(tx))
 }
 
+// orphanTime is the cluster time stored for the label of an orphaned request. The request's outcome
+// is unknown, so the label never expires.
+const orphanTime = 1 << 62
+
 // dropOrphanedRequests deletes the requests that release 0.1.0 could leave when a registration ended.
 // Nothing resumes them, and under the next registration they would look like corruption.
 func dropOrphanedRequests(tx *bbolt.Tx) error {
 	if client := tx.Bucket(clientBucket); client.Get(registeredKey) != nil || client.Get(nextKey) != nil {
 		return nil
 	}
-	const neverExpires = 1 << 62 // The outcome is unknown, so the label stays reserved.
 	requests := tx.Bucket(requestBucket).Cursor()
 	for key, _ := requests.First(); key != nil; key, _ = requests.First() {
 		if label := key[8:]; len(label) > 0 && tx.Bucket(responseBucket).Get(label) == nil {
-			if err := storeResponse(tx, string(label), nil, neverExpires); err != nil {
+			if err := storeResponse(tx, string(label), nil, orphanTime); err != nil {
 				return err
 			}
 		}

@@ -39,7 +39,8 @@ type Request struct {
 type Entry struct {
 	// Command is the labeled command, or nil if the label is unknown.
 	Command *kvoncev1.Command
-	// Answer is the command's response, or nil if there is none yet.
+	// Answer is the command's response. It is nil if the command is unresolved, or if the command
+	// never ran and never will.
 	Answer *kvoncev1.Response
 }
 
@@ -89,6 +90,22 @@ func (j *Journal) Find(label string) (e Entry, err error) {
 	return e, err
 }
 
+// FindLatest is like Find, but includes the pending changes, which take returns as for Write. The
+// label must have no unresolved request.
+//
+// A command is on disk before it is sent, so pending changes cannot show that a label without a
+// command has run. Such a label is returned without waiting for any write.
+func (j *Journal) FindLatest(label string, take func() []Change) (Entry, error) {
+	e, err := j.Find(label)
+	if err != nil || e.Command == nil {
+		return e, err
+	}
+	if err := j.Write(take); err != nil {
+		return Entry{}, err
+	}
+	return j.Find(label)
+}
+
 func find(tx *bbolt.Tx, label string) (e Entry, err error) {
 	if b := tx.Bucket(commandBucket).Get([]byte(label)); b != nil {
 		e.Command = &kvoncev1.Command{}
@@ -96,7 +113,8 @@ func find(tx *bbolt.Tx, label string) (e Entry, err error) {
 			return e, corruptf("decode command for label %q: %w", label, err)
 		}
 	}
-	if b := tx.Bucket(responseBucket).Get([]byte(label)); len(b) > 8 {
+	switch b := tx.Bucket(responseBucket).Get([]byte(label)); {
+	case len(b) > 8:
 		if e.Command == nil {
 			return e, corruptf("label %q has lost its command", label)
 		}
@@ -104,6 +122,9 @@ func find(tx *bbolt.Tx, label string) (e Entry, err error) {
 		if err := proto.Unmarshal(b[8:], e.Answer); err != nil {
 			return e, corruptf("decode response for label %q: %w", label, err)
 		}
+	case e.Command != nil && decodeUint64(b) == orphanTime:
+		e.Answer = &kvoncev1.Response{Code: kvoncev1.Code_UNKNOWN_CLIENT, Outcome: kvoncev1.Outcome_UNKNOWN,
+			Message: "the client that sent the write ended before it learned the outcome"}
 	}
 	return e, nil
 }

@@ -166,7 +166,8 @@ func TestRequestOfAnEndedRegistrationIsNotCorruption(t *testing.T) {
 			require.NoError(t, j.Close())
 			e, err := open(t, path).Find(label)
 			require.NoError(t, err)
-			require.Equal(t, name == "retried", e.Answer != nil)
+			require.Equal(t, name != "forgotten", e.Answer != nil)
+			require.Equal(t, name == "abandoned", e.Answer.GetCode() == kvoncev1.Code_UNKNOWN_CLIENT)
 			require.Equal(t, name != "forgotten", e.Command != nil, "the label stays reserved for its command")
 		})
 	}

@@ -28,10 +28,16 @@ type durableHistory struct {
 	labels map[string]*kvoncev1.Response
 	// waiting holds the current process's calls, by label.
 	waiting map[string]*call
+	// unused holds the labels that Recall found unused, and that no call has used since.
+	unused map[string]bool
 }
 
+// deltas distinguishes the commands that compete for a label.
+var deltas = []int64{1, 2}
+
 func newDurableHistory(t *rapid.T, path string, ordered bool) *durableHistory {
-	h := &durableHistory{history: newHistory(t, ordered), path: path, labels: map[string]*kvoncev1.Response{}}
+	h := &durableHistory{history: newHistory(t, ordered), path: path, labels: map[string]*kvoncev1.Response{},
+		unused: map[string]bool{}}
 	h.restart()
 	return h
 }
@@ -110,29 +116,60 @@ func (h *durableHistory) checkFrame(frame []*kvoncev1.Request) {
 	}
 }
 
-func incrementOf(label string) *kvoncev1.Command {
-	return &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: &kvoncev1.Increment{Key: []byte(label), Delta: 1}}}
+func incrementOf(key string, delta int64) *kvoncev1.Command {
+	increment := &kvoncev1.Increment{Key: []byte(key), Delta: delta}
+	return &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: increment}}
+}
+
+// effects returns how often any command with the label took effect.
+func (h *durableHistory) effects(label string) (n int) {
+	for _, delta := range deltas {
+		n += h.registry.effects[incrementOf(label, delta).String()]
+	}
+	return n
+}
+
+// find looks up a label and checks its entry. It returns false if the client would have to wait.
+func (h *durableHistory) find(label string) (journal.Entry, bool) {
+	if h.engine.recorder.labeled[label] != nil || h.inUse(label) {
+		return journal.Entry{}, false
+	}
+	known, err := h.journal.FindLatest(label, h.engine.recorder.take)
+	require.NoError(h.t, err)
+	if known.Answer != nil {
+		h.checkResponse(label, known)
+	} else {
+		require.Nil(h.t, h.labels[label], "the response for %s was lost", label)
+		require.Zero(h.t, h.effects(label), "%s looks unused, but has run", label)
+	}
+	return known, true
 }
 
 // submitLabeled is a non-blocking version of Client.labeled.
-func (h *durableHistory) submitLabeled(label string) {
-	if h.engine.recorder.labeled[label] != nil || h.inUse(label) {
+func (h *durableHistory) submitLabeled(label string, delta int64) {
+	known, ok := h.find(label)
+	if !ok || known.Answer != nil {
 		return
 	}
-	require.NoError(h.t, h.journal.Write(h.engine.recorder.take))
-	known, err := h.journal.Find(label)
-	require.NoError(h.t, err)
-	if known.Answer != nil {
-		h.checkResponse(label, known.Answer)
-		return
-	}
-	require.Nil(h.t, h.labels[label], "the response for %s was lost", label)
 	h.labels[label] = nil
-	c := newCommand(kindWrite, command{op: "increment", pb: incrementOf(label)})
+	delete(h.unused, label)
+	c := newCommand(kindWrite, command{op: "increment", pb: incrementOf(label, delta)})
 	c.label = label
 	if h.engine.add(c) == nil {
 		h.waiting[label] = c
 	}
+}
+
+// recall is a non-blocking version of Client.Recall. It returns false if Recall would wait.
+func (h *durableHistory) recall(label string) bool {
+	if h.engine.recorder.probed != nil {
+		return false
+	}
+	known, ok := h.find(label)
+	if ok && known.Answer == nil {
+		h.unused[label] = true
+	}
+	return ok
 }
 
 // inUse reports whether a caller is waiting for a call with the label.
@@ -143,13 +180,13 @@ func (h *durableHistory) inUse(label string) bool {
 
 // checkResponse verifies a journaled response against what the registry applied, and against the
 // first response for the label (G1, G3, G4).
-func (h *durableHistory) checkResponse(label string, response *kvoncev1.Response) {
-	ran := h.registry.effects[incrementOf(label).String()]
+func (h *durableHistory) checkResponse(label string, known journal.Entry) {
+	response := known.Answer
 	switch response.GetOutcome() {
 	case kvoncev1.Outcome_APPLIED:
-		require.Equal(h.t, 1, ran, "%s", response)
+		require.Equal(h.t, 1, h.registry.effects[known.Command.String()], "%s", response)
 		if response.GetCommand() != nil {
-			require.EqualValues(h.t, 1, response.GetCommand().GetOps()[0].GetNumber())
+			require.Equal(h.t, known.Command.GetIncrement().GetDelta(), response.GetCommand().GetOps()[0].GetNumber())
 		}
 	case kvoncev1.Outcome_NOT_APPLIED:
 		require.Fail(h.t, "an increment can't fail", "%s", response)
@@ -165,33 +202,51 @@ func (h *durableHistory) checkResponse(label string, response *kvoncev1.Response
 func (h *durableHistory) check() {
 	require.Nil(h.t, h.engine.stopped, "the journal must not be reported as outdated")
 	for label := range h.labels {
-		require.LessOrEqual(h.t, h.registry.effects[incrementOf(label).String()], 1, "%s took effect twice", label)
+		require.LessOrEqual(h.t, h.effects(label), 1, "%s took effect twice", label)
+	}
+	for label := range h.unused {
+		require.Zero(h.t, h.effects(label), "%s ran after Recall found it unused", label)
 	}
 }
 
-// settle makes the network healthy and resubmits every label until it has a response.
+// settle makes the network healthy, recalls every label, and then resubmits every label until it
+// has a response.
 func (h *durableHistory) settle() {
 	for len(h.responses) > 0 {
 		h.receive()
 	}
-	for round := 0; !h.complete(); round++ {
+	h.runUntil(h.recallAll)
+	h.runUntil(h.complete)
+}
+
+func (h *durableHistory) runUntil(done func() bool) {
+	for round := 0; !done(); round++ {
 		require.Less(h.t, round, 1000, "stuck")
 		h.healthyRound(func() { h.send(0) })
 		h.check()
 	}
 }
 
+func (h *durableHistory) recallAll() bool {
+	all := h.recall("never used")
+	for label := range h.labels {
+		all = h.recall(label) && all
+	}
+	return all
+}
+
 func (h *durableHistory) complete() bool {
 	all := true
 	for label := range h.labels {
-		h.submitLabeled(label)
+		h.submitLabeled(label, deltas[0])
 		all = all && h.labels[label] != nil
 	}
 	return all
 }
 
 // The client crashes at random points, before and after journal writes, while its requests arrive
-// with arbitrary delays. Every label must take effect once and always return the same response.
+// with arbitrary delays. Every label must take effect once and always return the same response,
+// although different commands compete for it. A label that Recall finds unused must have no effect.
 func TestJournalGuaranteesHoldUnderRandomCrashes(t *testing.T) {
 	slow.Property(t)
 	for _, ordered := range []bool{false, true} {
@@ -218,7 +273,9 @@ func TestJournalGuaranteesHoldUnderRandomCrashes(t *testing.T) {
 func (h *durableHistory) actions() map[string]func(*rapid.T) {
 	label := rapid.SampledFrom([]string{"a", "b", "c", "d", "e", "f"})
 	actions := h.environmentActions()
-	actions["ask"] = func(t *rapid.T) { h.submitLabeled(label.Draw(t, "label")) }
+	delta := rapid.SampledFrom(deltas)
+	actions["ask"] = func(t *rapid.T) { h.submitLabeled(label.Draw(t, "label"), delta.Draw(t, "delta")) }
+	actions["recall"] = func(t *rapid.T) { h.recall(label.Draw(t, "label")) }
 	actions["ask again"] = actions["ask"]
 	actions["send"] = func(*rapid.T) { h.send(0) }
 	actions["send again"] = actions["send"]

@@ -286,16 +286,11 @@ func (c *Client) replay(ctx context.Context, x *call, response *kvoncev1.Respons
 	if entry.Answer != nil { // The response is nil if the label was removed in the meantime.
 		response = entry.Answer
 	}
-	return x.replayed(response)
-}
-
-// replayed converts a journaled response into the values returned to the caller of c.
-func (c *call) replayed(response *kvoncev1.Response) (Result, error) {
 	response.Replayed = true
 	if classify(response) == appliedWithResponse {
-		return c.result(response, nil)
+		return x.result(response, nil)
 	}
-	return c.result(nil, responseError(c, "", response, outcomeOf(response.GetOutcome())))
+	return x.result(nil, responseError(x, "", response, outcomeOf(response.GetOutcome())))
 }
 
 // outcomeOf converts a protocol outcome. REFUSED maps to Unknown, because it describes only the

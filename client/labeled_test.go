@@ -45,8 +45,7 @@ func journalWithOrphan(t *testing.T) string {
 	path := journalPath(t)
 	j, err := journal.Open(path)
 	require.NoError(t, err)
-	increment := &kvoncev1.Increment{Key: []byte("n"), Delta: 1}
-	write := &kvoncev1.Write{Sequence: 1, Command: &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: increment}}}
+	write := &kvoncev1.Write{Sequence: 1, Command: incrementOf("n", 1)}
 	require.NoError(t, j.Write(func() []journal.Change { return []journal.Change{journal.Sent("a", write), journal.Ended()} }))
 	require.NoError(t, j.Close())
 	return path
@@ -56,7 +55,7 @@ func TestG4AppliedTransferIsNotReportedAsFailed(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		ctx, path := t.Context(), journalPath(t)
 		f.store("alice", "10")
-		c, link := f.overFaultyLink(WithJournal(path), WithEagerRegistration())
+		c, link := f.overFaultyLink(WithJournal(path))
 		require.NoError(t, c.put(ctx, "connected"))
 		link.loseResponses()
 		_, err := payBob(within(t, time.Second), c.Labeled("t1"), "12:00")

@@ -1,0 +1,331 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/internal/journal"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// recallUsed recalls a label that must not be reported as unused.
+func recallUsed(ctx context.Context, t *testing.T, c *Client, label string) (Result, error) {
+	t.Helper()
+	r, found, err := c.Recall(ctx, label)
+	require.True(t, found, "%v", err)
+	return r, err
+}
+
+func requireUnused(t *testing.T, c *Client, label string) {
+	t.Helper()
+	_, found, err := c.Recall(testCtx(t), label)
+	require.NoError(t, err)
+	require.False(t, found)
+}
+
+func requireRecallUnknown(ctx context.Context, t *testing.T, c *Client, label string, cause error) {
+	t.Helper()
+	_, err := recallUsed(ctx, t, c, label)
+	require.ErrorIs(t, err, cause)
+	require.Equal(t, Unknown, OutcomeOf(err))
+}
+
+func TestRecallReturnsATransferThatWasAppliedBeforeACrash(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		ctx, path := t.Context(), journalPath(t)
+		f.store("alice", "10")
+		c, link := f.overFaultyLink(WithJournal(path))
+		require.NoError(t, c.put(ctx, "connected"))
+		link.loseResponses()
+		_, err := payBob(within(t, time.Second), c.Labeled("t1"), "12:00")
+		require.Equal(t, Unknown, OutcomeOf(err))
+		c.crash(t)
+
+		r, err := recallUsed(ctx, t, f.another(WithJournal(path)), "t1")
+		require.NoError(t, err)
+		require.True(t, r.Succeeded)
+		require.True(t, r.Replayed)
+		require.Equal(t, []OpResult{{Number: 0}, {Number: 10}, {}}, r.Ops)
+	})
+}
+
+// recalledWrites returns writes of each form that Recall must recognize. The key "text" must exist.
+func recalledWrites(ctx context.Context) map[string]func(Commands) (Result, error) {
+	commit := func(txn *Txn) (Result, error) { return txn.Commit(ctx) }
+	onlyError := func(_ any, err error) (Result, error) { return Result{}, err }
+	return map[string]func(Commands) (Result, error){
+		"then": func(c Commands) (Result, error) {
+			return commit(c.Txn().If(Exists("text")).Then(OpIncrement("n", 1), OpGet("text")))
+		},
+		"else": func(c Commands) (Result, error) {
+			return commit(c.Txn().If(Absent("text")).Then(OpPut("text", nil)).Else(OpGet("text")))
+		},
+		"no else": func(c Commands) (Result, error) {
+			return commit(c.Txn().If(Absent("text")).Then(OpPut("other", nil)))
+		},
+		"empty":     func(c Commands) (Result, error) { return commit(c.Txn()) },
+		"rejection": func(c Commands) (Result, error) { return payBob(ctx, c, "") },
+		"failed swap": func(c Commands) (Result, error) {
+			return onlyError(c.CompareAndSwap(ctx, Absent("text"), nil))
+		},
+		"failed swap with KeepTTL": func(c Commands) (Result, error) {
+			return onlyError(c.CompareAndSwap(ctx, Absent("text"), nil, KeepTTL()))
+		},
+		"failed refresh": func(c Commands) (Result, error) {
+			return onlyError(c.Refresh(ctx, "missing", time.Hour))
+		},
+	}
+}
+
+// requireSameError requires that a recalled error differs from the original only in its origin.
+func requireSameError(t *testing.T, original, recalled error, name string) {
+	t.Helper()
+	want, _ := errors.AsType[*Error](original)
+	got, ok := errors.AsType[*Error](recalled)
+	require.True(t, ok, "%s: %v", name, recalled)
+	want.Op, want.Meta.Node, want.Meta.Replayed = "recall", "", true
+	require.Equal(t, want, got, name)
+}
+
+func TestRecallReturnsWhatTheFirstCallGot(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		ctx, lock := t.Context(), f.mustLock(f.Client).Key()
+		f.store("text", "v")
+		c := f.another(WithJournal(journalPath(t)))
+		for name, write := range recalledWrites(ctx) {
+			for fences := range 3 {
+				label := name + strconv.Itoa(fences)
+				commands := c.Labeled(label)
+				for range fences {
+					commands = commands.Fenced(lock)
+				}
+				first, firstErr := write(commands)
+				recalled, err := recallUsed(ctx, t, c, label)
+				if firstErr != nil {
+					requireSameError(t, firstErr, err, label)
+					continue
+				}
+				require.NoError(t, err, label)
+				first.Node, first.Replayed = "", true
+				require.Equal(t, first, recalled, label)
+			}
+		}
+	})
+}
+
+func TestRecallKeepsTheResultOfTheCallersOwnLockCheck(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		ctx, lock := t.Context(), f.mustLock(f.Client).Key()
+		c := f.another(WithJournal(journalPath(t)))
+		first, err := c.Labeled("a").Fenced(lock).Txn().Then(OpCheckLock(lock), OpIncrement("n", 1)).Commit(ctx)
+		require.NoError(t, err)
+		recalled, err := recallUsed(ctx, t, c, "a")
+		require.NoError(t, err)
+		require.Equal(t, first.Ops, recalled.Ops)
+	})
+}
+
+func TestRecallFindsNothingOnlyOnceTheWriteCanNoLongerRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, path := newFakeCluster(t, 1), journalPath(t)
+		f.crashDuringIncrement(path, ignore)
+		f.nodes[0].stop()
+		c := f.open(WithJournal(path))
+		requireRecallUnknown(within(t, time.Second), t, c, "a", context.DeadlineExceeded)
+		f.nodes[0].start()
+		requireUnused(t, c, "a")
+		require.Equal(t, f.requests(isWrite)[0].request.GetWrite().GetSalt(), f.requests(isCancel)[0].request.GetCancel().GetSalt())
+	})
+}
+
+func TestRecallWaitsForAWriteWhoseCallerHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, late := newFakeCluster(t, 1), make(chan struct{})
+		f.setScript(writes(always(action{apply: true, until: late})))
+		c := f.open(WithJournal(journalPath(t)))
+		f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
+		requireRecallUnknown(within(t, 10*time.Millisecond), t, c, "a", context.DeadlineExceeded)
+		close(late)
+		r, err := recallUsed(testCtx(t), t, c, "a")
+		require.NoError(t, err)
+		require.EqualValues(t, 1, r.Ops[0].Number)
+	})
+}
+
+func TestRecallReportsAnOutcomeWithoutAResponse(t *testing.T) {
+	for name, test := range map[string]struct {
+		event   func(*fakeRegistry)
+		cause   error
+		outcome Outcome
+	}{
+		"client expired":    {(*fakeRegistry).expire, ErrAnswerGone, Applied},
+		"tombstone deleted": {(*fakeRegistry).wipe, ErrUnknownClient, Unknown},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f, path := newFakeCluster(t, 1), journalPath(t)
+			f.crashDuringIncrement(path, loseResponse)
+			test.event(f.registry)
+			_, err := recallUsed(testCtx(t), t, f.open(WithJournal(path)), "a")
+			require.ErrorIs(t, err, test.cause)
+			require.Equal(t, test.outcome, OutcomeOf(err))
+		})
+	}
+}
+
+func TestRecallReportsAnOrphanedWriteAsUnknown(t *testing.T) {
+	c := newFakeCluster(t, 1).open(WithJournal(journalWithOrphan(t)))
+	requireRecallUnknown(testCtx(t), t, c, "a", ErrUnknownClient)
+}
+
+func TestRecallReportsAWriteThatARestoreMayHaveLostAsUnknown(t *testing.T) {
+	f, path := newFakeCluster(t, 1), journalPath(t)
+	c := f.open(WithJournal(path))
+	require.NoError(t, err1(c.incr(testCtx(t), "a")))
+	require.NoError(t, c.Close(testCtx(t)))
+	f.registry.restoreAs(successor)
+	f.registry.last.LastIndex = 1 // restored from an old backup
+	c = f.open(WithJournal(path))
+	requireRecallUnknown(testCtx(t), t, c, "a", ErrWrongCluster)
+	require.NoError(t, c.Forget(testCtx(t), "a"))
+	requireUnused(t, c, "a")
+}
+
+func TestRecallRejectsAnotherCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, other, path := newFakeCluster(t, 1), newFakeCluster(t, 1), journalPath(t)
+		other.registry.incarnation = []byte(successor)
+		c := f.open(WithJournal(path))
+		require.NoError(t, err1(c.incr(testCtx(t), "a")))
+		c.crash(t)
+		c = other.open(WithJournal(path))
+		requireRecallUnknown(testCtx(t), t, c, "a", ErrWrongCluster)
+		requireRecallUnknown(testCtx(t), t, c, "unused", ErrWrongCluster)
+		c.crash(t)
+	})
+}
+
+func TestRecallDoesNotTrustAnOutdatedJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, path, old := newFakeCluster(t, 1), journalPath(t), journalPath(t)
+		c := f.open(WithJournal(path))
+		require.NoError(t, err1(c.incr(testCtx(t), "a")))
+		copyFile(t, path, old)
+		require.NoError(t, err1(c.incr(testCtx(t), "b")))
+		c.crash(t)
+
+		late := make(chan struct{})
+		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
+			if isCancel(r) {
+				return action{apply: true, until: late}
+			}
+			return serve
+		})
+		c = f.open(WithJournal(old))
+		requireRecallUnknown(within(t, 10*time.Millisecond), t, c, "b", context.DeadlineExceeded)
+		time.AfterFunc(10*time.Millisecond, func() { close(late) })
+		requireRecallUnknown(testCtx(t), t, c, "b", ErrJournalOutdated)
+		c.crash(t)
+		requireRecallUnknown(testCtx(t), t, f.open(WithJournal(old)), "b", ErrJournalOutdated)
+	})
+}
+
+func TestRecallNeverReportsAnErrorAsAnUnusedLabel(t *testing.T) {
+	f := newFakeCluster(t, 1)
+	_, err := recallUsed(testCtx(t), t, f.open(), "a")
+	require.ErrorIs(t, err, ErrInvalid, "there is no journal")
+	c := f.open(WithJournal(journalPath(t)))
+	_, err = recallUsed(testCtx(t), t, c, "")
+	require.ErrorIs(t, err, ErrInvalid)
+	require.NoError(t, c.Close(testCtx(t)))
+	requireRecallUnknown(testCtx(t), t, c, "a", ErrClosed)
+}
+
+func TestRecallNeedsNoPermissionForTheLabel(t *testing.T) {
+	f, path := newFakeCluster(t, 1), journalPath(t)
+	f.crashDuringIncrement(path, loseResponse)
+	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
+		if r.GetRead() != nil {
+			return refuse(kvoncev1.Code_NOT_ALLOWED)
+		}
+		return serve
+	})
+	c := f.open(WithJournal(path))
+	requireUnused(t, c, "b")
+	require.NoError(t, err1(recallUsed(testCtx(t), t, c, "a")))
+}
+
+// This test runs in real time, because a Recall that waited for the journal would block on a mutex.
+func TestRecallOfAnUnusedLabelWaitsForNeitherDiskNorCluster(t *testing.T) {
+	f := newFakeCluster(t, 1)
+	c := f.open(WithJournal(journalPath(t)))
+	require.NoError(t, err1(c.incr(testCtx(t), "a")))
+	f.nodes[0].stop()
+	defer c.crash(t)
+	stalled := make(chan struct{})
+	resume, stop := context.WithTimeout(t.Context(), testTimeout)
+	defer stop()
+	go c.journal.Write(func() []journal.Change {
+		close(stalled)
+		<-resume.Done()
+		return nil
+	})
+	<-stalled
+	requireUnused(t, c, "b")
+	require.NoError(t, resume.Err())
+}
+
+// Every request finds the label unused before any of them writes, and builds a different command.
+func TestConcurrentRequestsWithOneLabelLearnOfOneEffect(t *testing.T) {
+	f := newFakeCluster(t, 1)
+	c, ctx := f.open(WithJournal(journalPath(t))), testCtx(t)
+	results := make([]Result, 8)
+	for range results {
+		requireUnused(t, c, "a")
+	}
+	var requests sync.WaitGroup
+	for i := range results {
+		requests.Go(func() {
+			r, err := c.Labeled("a").Txn().Then(OpPut(strconv.Itoa(i), nil)).Commit(ctx)
+			if errors.Is(err, ErrLabelUsed) {
+				r, _, err = c.Recall(ctx, "a")
+			}
+			assert.NoError(t, err)
+			results[i] = r
+		})
+	}
+	requests.Wait()
+	require.Len(t, f.registry.view().keys, 1)
+	for _, r := range results {
+		require.True(t, r.Succeeded)
+		require.Equal(t, results[0].Index, r.Index)
+	}
+}
+
+// BenchmarkRecallUnused measures the Recall that precedes each new request, in a journal with
+// 100,000 labels.
+func BenchmarkRecallUnused(b *testing.B) {
+	const labels = 100_000
+	c, _ := openEcho(b, WithJournal(journalPath(b)))
+	var changes []journal.Change
+	for i := range labels {
+		label := "request " + strconv.Itoa(labels+i)
+		changes = append(changes, journal.Sent(label, &kvoncev1.Write{Sequence: 1, Command: incrementOf(label, 1)}))
+		changes = append(changes, journal.Resolved(1, label, &kvoncev1.Response{Index: 1}, 0))
+	}
+	require.NoError(b, c.journal.Write(func() []journal.Change { return changes }))
+	b.ReportAllocs()
+	for i := 0; b.Loop(); i++ {
+		label := "request " + strconv.Itoa(labels+i%labels) + " unused"
+		if _, found, err := c.Recall(b.Context(), label); found {
+			b.Fatal(label, err)
+		}
+	}
+}

@@ -70,7 +70,8 @@
 // A journal syncs each write to disk before the write is sent; writes that are sent together share
 // one sync. A restarted program resumes as the same client and cancels the writes that were in
 // flight, so each of them either has already run or never will. Repeating a labeled call then
-// returns the original response if the write ran, and runs the write otherwise.
+// returns the original response if the write ran, and runs the write otherwise. If the command can
+// differ between attempts, call [Client.Recall] before you build it.
 //
 //   - Never copy a journal or restore it from a backup. An outdated copy fails with
 //     [ErrJournalOutdated], normally before any write is sent. The copy cannot be detected if it

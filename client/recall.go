@@ -17,8 +17,8 @@ import (
 //		r, err = transfer(ctx, c.Labeled(id)) // reads, builds and commits
 //	}
 //
-// found is false only if no write with the label can still run, and none has run since
-// [LabelRetention] ago or since [Client.Forget]. The error is then nil. In all other cases,
+// found is false only if no write with the label can still run, and none has run, unless the label
+// has expired ([LabelRetention]) or was forgotten. The error is then nil. In all other cases,
 // including every error, found is true, and the result and error are those of [Txn.Commit]:
 //
 //   - A nil error comes with the write's response. Check Succeeded if the write had comparisons.

@@ -48,6 +48,8 @@ type app struct {
 	// journal and journalTTL are set only for write commands.
 	journal    string
 	journalTTL time.Duration
+	// journalOpened reports that the write's outcome takes the journal into account.
+	journalOpened bool
 	// fence is the key of the lock that must be held for a write to succeed, if any.
 	fence string
 	// jsonErrors selects JSON error output. It is set before the flags are parsed, so that it
@@ -62,6 +64,7 @@ func (a *app) run(ctx context.Context) int {
 	if err == nil || errors.Is(err, pflag.ErrHelp) {
 		err = a.outputErr()
 	}
+	err = a.allowForEarlierRun(err)
 	exit, explicit := errors.AsType[*exitError](err)
 	if err != nil && !(explicit && exit.silent) {
 		a.caller.explain(err)

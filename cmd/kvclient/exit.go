@@ -99,16 +99,23 @@ func exitCode(err error) int {
 	return cmp.Or(exit, exitOther)
 }
 
+// errorCode returns the code with which an error is reported.
+func errorCode(err error) client.Code {
+	if failed, ok := errors.AsType[*client.Error](err); ok {
+		return failed.Code
+	}
+	if _, ok := errors.AsType[*usageError](err); ok {
+		return "USAGE"
+	}
+	return "ERROR"
+}
+
 // report writes err to standard error in the format selected by --output.
 func (a *app) report(err error) {
-	code, outcome := client.Code("ERROR"), client.NotApplied
+	code, outcome := errorCode(err), client.NotApplied
 	var failed *client.Error
-	var usage *usageError
-	switch {
-	case errors.As(err, &failed):
-		code, outcome = failed.Code, failed.Outcome
-	case errors.As(err, &usage):
-		code = "USAGE"
+	if errors.As(err, &failed) {
+		outcome = failed.Outcome
 	}
 	if !a.jsonErrors {
 		_, _ = fmt.Fprintf(a.stderr, "kvclient: %v\n", err)

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -33,17 +35,59 @@ func (a *app) write(ctx context.Context, f func(context.Context, client.Commands
 	if a.journal == "" {
 		return a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, a.fenced(c.Commands)) })
 	}
-	err := a.withClient(ctx, func(ctx context.Context, c *client.Client) error { return f(ctx, a.fenced(c.Labeled(journalLabel))) },
-		client.WithJournal(a.journal), client.WithTTL(a.journalTTL))
+	journaled := func(ctx context.Context, c *client.Client) error {
+		a.journalOpened = true
+		err := f(ctx, a.fenced(c.Labeled(journalLabel)))
+		if errors.Is(err, client.ErrLabelUsed) {
+			return a.journalUsed(ctx, c)
+		}
+		return err
+	}
+	err := a.withClient(ctx, journaled, client.WithJournal(a.journal), client.WithTTL(a.journalTTL))
 	if failed, ok := errors.AsType[*client.Error](err); ok && failed.Meta.Replayed {
 		a.hint("this is the result of the first run, replayed from %s; use a new journal file to try again", a.journal)
 	}
-	switch {
-	case errors.Is(err, client.ErrLabelUsed):
-		return usagef("--journal: %s belongs to another command, which may have been applied; "+
-			"use a new file for each write", a.journal)
-	case errors.Is(err, client.ErrJournalLocked):
+	if errors.Is(err, client.ErrJournalLocked) {
 		return &client.Error{Code: "JOURNAL_LOCKED", Outcome: client.Unknown, Message: "another process is using this journal; rerun the command later to get its result", Cause: err}
 	}
 	return err
+}
+
+// journalUsed returns the error for a command whose journal belongs to a different one. kvclient
+// cannot tell a rerun with a changed argument from a new write that reuses the file by mistake, so
+// it reports neither success nor failure, and describes the first command's result.
+func (a *app) journalUsed(ctx context.Context, c *client.Client) error {
+	r, found, err := c.Recall(ctx, journalLabel)
+	var first string
+	switch outcome := client.OutcomeOf(err); {
+	case !found || outcome == client.Unknown:
+		first = "may have been applied"
+	case outcome == client.NotApplied:
+		first = fmt.Sprintf("was rejected with %s", errorCode(err))
+	case err != nil:
+		first = "was applied"
+	case !r.Succeeded:
+		first = "ran its else branch, because a comparison failed"
+	default:
+		first = fmt.Sprintf("was applied at revision %d", r.Revision)
+	}
+	return failure("", client.CodeLabelUsed, client.Unknown, "%s belongs to a different command, which %s; "+
+		"rerun that command to get its result, and use a new file only for a new write", a.journal, first)
+}
+
+// allowForEarlierRun gives the outcome Unknown to a failure that occurred before an existing journal
+// was opened, because an earlier run may have applied the write.
+func (a *app) allowForEarlierRun(err error) error {
+	if err == nil || a.journal == "" || a.journalOpened {
+		return err
+	}
+	if failed, ok := errors.AsType[*client.Error](err); ok && failed.Outcome != client.NotApplied {
+		return err
+	}
+	if _, statErr := os.Stat(a.journal); errors.Is(statErr, os.ErrNotExist) {
+		return err
+	}
+	message := fmt.Sprintf("an earlier run with %s may have been applied; correct this error, and rerun the command", a.journal)
+	unknown := &client.Error{Code: errorCode(err), Outcome: client.Unknown, Message: message, Cause: err}
+	return &exitError{error: unknown, code: exitUnknown}
 }

@@ -73,8 +73,8 @@ func TestJournalIsBoundToOneCommand(t *testing.T) {
 	}
 	for _, args := range [][]string{{"incr", "k"}, {"put", "k", "other"}, {"delete", "k"}} {
 		r := b.run("", append([]string{"--journal", path}, args...)...)
-		require.Equal(t, exitUsage, r.code, r.stderr)
-		require.Contains(t, r.stderr, "belongs to another command, which may have been applied")
+		require.Equal(t, exitUnknown, r.code, r.stderr)
+		require.Contains(t, r.stderr, "belongs to a different command, which was applied")
 	}
 	for command, args := range map[string][]string{"incr": {"incr", "k"}, "cas": {"cas", "k", "x", "--absent"}} {
 		for i := range 2 {
@@ -84,6 +84,39 @@ func TestJournalIsBoundToOneCommand(t *testing.T) {
 			require.Zero(t, b.run("", "delete", "k").code)
 		}
 		require.Zero(t, b.run("text", "put", "k", "-").code)
+		r := b.run("", "put", "k", "other", "--journal", path+command, "-o", "json")
+		require.Equal(t, exitUnknown, r.code, r.stderr)
+		require.Contains(t, r.stderr, "which was rejected")
+		require.Contains(t, r.stderr, `"code":"LABEL_USED"`)
+		require.Contains(t, r.stderr, `"outcome":"unknown"`)
+	}
+}
+
+// A rerun can fail before it reads its journal, although the first run was applied.
+func TestRerunThatFailsEarlyGivesUnknownOutcome(t *testing.T) {
+	for name, test := range map[string]struct {
+		stdin string
+		args  []string
+	}{
+		"invalid value":      {"", []string{"put", "k", "v", "--ttl", "-1s"}},
+		"missing input":      {"", []string{"txn"}},
+		"oversized input":    {strings.Repeat("x", maxStdin+1), []string{"put", "k", "-"}},
+		"missing lock":       {"", []string{"incr", "n", "--fence", ""}},
+		"missing token file": {"", []string{"incr", "n", "--token-file", filepath.Join(t.TempDir(), "token")}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "journal")
+			args := append(test.args, "--journal", path, "-o", "json")
+			first := kvclient(test.stdin, args...)
+			require.Contains(t, first.stderr, `"outcome":"not_applied"`)
+
+			c, err := client.Open(t.Context(), client.WithJournal(path), client.WithEndpoints(unreachableAddress))
+			require.NoError(t, err)
+			require.NoError(t, c.Close(t.Context()))
+			rerun := kvclient(test.stdin, args...)
+			require.Equal(t, exitUnknown, rerun.code, rerun.stderr)
+			require.Contains(t, rerun.stderr, `"outcome":"unknown"`)
+		})
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica/archive"
 	"github.com/kvonce/kvonce/internal/replica/raftguard"
+	"github.com/kvonce/kvonce/internal/replica/watch"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -46,6 +47,8 @@ type Config struct {
 	// BeforeApply is optional. It is called with each command entry while no mutex is held, so that
 	// a simulation can sleep in it without stopping virtual time.
 	BeforeApply func(entry []byte)
+	// WatchHistory is optional. It is the history that the node saved at its last clean stop.
+	WatchHistory *watch.Saved
 	// ShipsLog is true if a continuous backup reads the log; see Replica.HoldLogFrom.
 	ShipsLog bool
 	// Joins is true if the node started without data in order to join an existing cluster.

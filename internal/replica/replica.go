@@ -86,6 +86,7 @@ func New(c Config) (*Replica, error) {
 	if err := r.restoreNewest(c.Stores); err != nil {
 		return nil, err
 	}
+	r.resumeWatchHistory()
 	logs, err := r.startRaft()
 	if err != nil {
 		return nil, err

@@ -19,6 +19,17 @@ const (
 // Watches returns the hub that has this node's recent key changes.
 func (r *Replica) Watches() *watch.Hub { return r.machine.watches }
 
+// resumeWatchHistory must run after the snapshot is restored, and before Raft applies an entry.
+func (r *Replica) resumeWatchHistory() {
+	if r.config.WatchHistory == nil {
+		return
+	}
+	view := r.View()
+	if err := r.Watches().Resume(r.config.WatchHistory, view.Incarnation(), view.Revision()); err != nil {
+		r.config.Log.Warn("cannot use the saved watch history; the history starts at the snapshot", "error", err)
+	}
+}
+
 // guardWatchers interrupts this node's watchers if the node cannot keep up with a leader. Otherwise
 // the watchers would receive no events and wrongly conclude that nothing has changed.
 func (r *Replica) guardWatchers(ctx context.Context) {

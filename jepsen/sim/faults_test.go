@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"github.com/kvonce/kvonce/jepsen/history"
@@ -30,6 +31,7 @@ var faults = []fault{
 	{"crash-with-lost-responses", func(r *round, m *member) { r.holdResponses(); r.kill(m); r.heal() }},
 	{"crash-all", (*round).killAll},
 	{"terminate", (*round).terminate},
+	{"terminate-all", (*round).terminateAll},
 	{"isolate", (*round).isolate},
 	{"isolate-follower", (*round).isolateFollower},
 	{"split", (*round).split},
@@ -103,6 +105,15 @@ func (r *round) killAll(*member) {
 		r.kill(m)
 	}
 	r.heal()
+}
+
+// terminateAll is a planned restart, after which watches resume from the nodes' saved histories.
+func (r *round) terminateAll(*member) {
+	var stopping sync.WaitGroup
+	for _, m := range r.members() {
+		stopping.Go(func() { r.terminate(m) })
+	}
+	stopping.Wait()
 }
 
 // isolateFollower tries to hold back an append to a follower that has applied its whole log. It lasts

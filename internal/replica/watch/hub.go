@@ -71,16 +71,20 @@ func (h *Hub) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		h.inboxMu.Lock()
-		updates := h.inbox
-		h.inbox, h.inboxBytes = nil, 0
-		h.inboxMu.Unlock()
-		for i, u := range updates {
-			h.record(u)
-			// Free the update early, because a range deletion keeps a whole version of the key
-			// space in memory.
-			updates[i] = update{}
-		}
+		h.recordPublished()
+	}
+}
+
+func (h *Hub) recordPublished() {
+	h.inboxMu.Lock()
+	updates := h.inbox
+	h.inbox, h.inboxBytes = nil, 0
+	h.inboxMu.Unlock()
+	for i, u := range updates {
+		h.record(u)
+		// Free the update early, because a range deletion keeps a whole version of the key space in
+		// memory.
+		updates[i] = update{}
 	}
 }
 

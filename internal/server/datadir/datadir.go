@@ -32,6 +32,7 @@ const (
 	protectionFile = "protection"
 	boltFile       = "raft.db"
 	walDir         = "wal"
+	watchFile      = "watch-history"
 )
 
 // Dir is an open, locked data directory.
@@ -109,6 +110,10 @@ func RaftPath(path string) string { return filepath.Join(path, raftDir) }
 
 // ProtectionPath returns the path of the file that a protection.Keeper uses.
 func ProtectionPath(path string) string { return filepath.Join(path, raftDir, protectionFile) }
+
+// WatchHistoryPath returns the path of the file that holds a stopped node's watch history. The file
+// is in the Raft directory, so that a recovery sets it aside with the rest of its cluster's data.
+func WatchHistoryPath(path string) string { return filepath.Join(path, raftDir, watchFile) }
 
 func (d *Dir) raft() string { return RaftPath(d.path) }
 

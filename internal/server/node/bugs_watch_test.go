@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"os"
 	"testing"
 	"time"
 
@@ -96,6 +97,7 @@ func TestBugW4WatchMissesNoDeletesAcrossSnapshotAndRestart(t *testing.T) {
 	_, err = k.DeleteRange(testContext(t), "a2", "a4")
 	require.NoError(t, err)
 	require.NoError(t, c.halt(m))
+	require.NoError(t, os.Remove(m.historyFile())) // as after a crash
 	c.start(m)
 
 	pullWatch(t, k, "a", client.WatchAfter(before)).fails(client.ErrHistoryGone)

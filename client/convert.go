@@ -32,7 +32,7 @@ func resultOf(node string, r *kvoncev1.Response) Result {
 
 func opResultOf(o *kvoncev1.OpResult) OpResult {
 	out := OpResult{Deleted: o.GetDeleted(), Number: o.GetNumber(), Length: o.GetLength(),
-		KeyValues: keyValuesOf(o.GetKvs()), More: o.GetMore()}
+		KeyValues: keyValuesOf(o.GetKvs()), More: o.GetMore(), Key: string(o.GetKey())}
 	if p := o.GetPrevious(); p != nil {
 		kv := keyValueOf(p)
 		out.Previous = &kv

@@ -3,7 +3,7 @@ package client
 import (
 	"cmp"
 	"fmt"
-	"strings"
+	"regexp"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -38,6 +38,9 @@ var (
 	ErrOverflow = codes.Sentinel("ErrOverflow", "number out of range")
 	// ErrBelowMin means that the result of [Commands.IncrementWithMin] would be too low.
 	ErrBelowMin = codes.Sentinel("ErrBelowMin", "result is below the minimum")
+	// ErrLaterKeyExists means that a key with the prefix of an [OpPutNext] sorts after the new key.
+	// The error's Key field holds that key.
+	ErrLaterKeyExists = codes.Sentinel("ErrLaterKeyExists", "a later key has the prefix")
 	// ErrCompareFailed means that a required condition was not met.
 	ErrCompareFailed = codes.Sentinel("ErrCompareFailed", "comparison failed")
 	// ErrEphemeralLost means that a client's ephemeral keys are deleted, or soon will be.
@@ -112,7 +115,7 @@ func responseError(c *call, node string, r *kvoncev1.Response, o Outcome) *Error
 	e := &Error{
 		Op: c.op, Code: wireCode(r.GetCode()), Outcome: o, Message: r.GetMessage(), Limit: r.GetLimit(),
 		RetryAfter: time.Duration(r.GetRetryAfterMs()) * time.Millisecond, Meta: metaOf(node, r),
-		Quota: r.GetQuota(), User: r.GetUser(),
+		Quota: r.GetQuota(), User: r.GetUser(), Key: string(r.GetKey()),
 	}
 	if r.GetPaused() {
 		return consume.NewHeldError(*e, ErrPaused)
@@ -124,8 +127,12 @@ func responseError(c *call, node string, r *kvoncev1.Response, o Outcome) *Error
 	return e
 }
 
-// isUnknownOperation reports whether a node rejected an operation that its version lacks. The node
+// unknownOperation matches the ways in which a node rejects an operation or a comparison that its
+// version lacks. The second is how the last release rejects <= and >=.
+var unknownOperation = regexp.MustCompile(`(of an unknown kind|relation is [56], must be 1 to 4)$`)
+
+// isUnknownOperation reports whether a node rejected something that its version lacks. The node
 // calls it invalid, which a consumer would blame on the message.
 func isUnknownOperation(r *kvoncev1.Response) bool {
-	return r.GetCode() == kvoncev1.Code_INVALID_ARGUMENT && strings.HasSuffix(r.GetMessage(), "of an unknown kind")
+	return r.GetCode() == kvoncev1.Code_INVALID_ARGUMENT && unknownOperation.MatchString(r.GetMessage())
 }

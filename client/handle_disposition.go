@@ -82,8 +82,8 @@ func isTxnFailure(err error) bool {
 	}
 	return (e.Outcome == NotApplied && codes.Of(string(e.Code)).Name == "") || e.Code == CodeNotFound ||
 		e.Code == wireCode(kvoncev1.Code_INVALID_ARGUMENT) || e.Code == wireCode(kvoncev1.Code_INVALID_COMMAND) ||
-		hasCodeOf(e, ErrCompareFailed, ErrNotANumber, ErrOverflow, ErrBelowMin, ErrKeyEmpty, ErrKeyTooLong,
-			ErrValueTooLarge, ErrTxnTooLarge, ErrTooLarge, ErrResultTooLarge, ErrAnswerTooLarge)
+		hasCodeOf(e, ErrCompareFailed, ErrNotANumber, ErrOverflow, ErrBelowMin, ErrLaterKeyExists, ErrKeyEmpty,
+			ErrKeyTooLong, ErrValueTooLarge, ErrTxnTooLarge, ErrTooLarge, ErrResultTooLarge, ErrAnswerTooLarge)
 }
 
 // isObsolete reports whether a handler's transaction can never be committed, because it checks a

@@ -15,7 +15,7 @@ func TestEveryCommandAndOperationDeclaresWhetherItIsSheddable(t *testing.T) {
 	sheddable := map[string]bool{
 		"put": true, "delete": true, "delete_range": true, "increment": true, "increment_with_min": true, "append": true,
 		"txn": true, "get": true, "range": true, "join_lock": true, "check_lock": true, "put_keep_ttl": true,
-		"refresh": true, "process_batch": true,
+		"refresh": true, "put_next": true, "process_batch": true,
 		"put_ephemeral": false, "inbox": false, "import_items": false, "set_settings": false, "change_access": false,
 		"expire_clients": false, "reset_clock_mark": false,
 	}

@@ -172,6 +172,12 @@ func (c ValueCmp) Less(v []byte) Cmp { return c.is(kvoncev1.Compare_LESS, v) }
 // Greater requires that the value sorts after v.
 func (c ValueCmp) Greater(v []byte) Cmp { return c.is(kvoncev1.Compare_GREATER, v) }
 
+// LessOrEqual requires that the value is v or sorts before it.
+func (c ValueCmp) LessOrEqual(v []byte) Cmp { return c.is(kvoncev1.Compare_LESS_OR_EQUAL, v) }
+
+// GreaterOrEqual requires that the value is v or sorts after it.
+func (c ValueCmp) GreaterOrEqual(v []byte) Cmp { return c.is(kvoncev1.Compare_GREATER_OR_EQUAL, v) }
+
 func (c ValueCmp) is(r kvoncev1.Compare_Relation, v []byte) Cmp {
 	return Cmp{&kvoncev1.Compare{Key: []byte(c.key), Relation: r, Target: &kvoncev1.Compare_Value{Value: v}}}
 }
@@ -194,6 +200,12 @@ func (c IntegerCmp) Less(n int64) Cmp { return c.is(kvoncev1.Compare_LESS, n) }
 
 // Greater requires that the number is greater than n.
 func (c IntegerCmp) Greater(n int64) Cmp { return c.is(kvoncev1.Compare_GREATER, n) }
+
+// LessOrEqual requires that the number is at most n.
+func (c IntegerCmp) LessOrEqual(n int64) Cmp { return c.is(kvoncev1.Compare_LESS_OR_EQUAL, n) }
+
+// GreaterOrEqual requires that the number is at least n.
+func (c IntegerCmp) GreaterOrEqual(n int64) Cmp { return c.is(kvoncev1.Compare_GREATER_OR_EQUAL, n) }
 
 func (c IntegerCmp) is(r kvoncev1.Compare_Relation, n int64) Cmp {
 	return Cmp{&kvoncev1.Compare{Key: []byte(c.key), Relation: r, Target: &kvoncev1.Compare_Number{Number: n}}}
@@ -232,6 +244,12 @@ func (c NumberCmp) Less(n uint64) Cmp { return c.is(kvoncev1.Compare_LESS, n) }
 
 // Greater requires that the number is greater than n.
 func (c NumberCmp) Greater(n uint64) Cmp { return c.is(kvoncev1.Compare_GREATER, n) }
+
+// LessOrEqual requires that the number is at most n.
+func (c NumberCmp) LessOrEqual(n uint64) Cmp { return c.is(kvoncev1.Compare_LESS_OR_EQUAL, n) }
+
+// GreaterOrEqual requires that the number is at least n.
+func (c NumberCmp) GreaterOrEqual(n uint64) Cmp { return c.is(kvoncev1.Compare_GREATER_OR_EQUAL, n) }
 
 func (c NumberCmp) is(r kvoncev1.Compare_Relation, n uint64) Cmp {
 	pb := &kvoncev1.Compare{Key: []byte(c.key), Relation: r}

@@ -58,7 +58,9 @@ func (s *State) returnsData(encoded []byte) bool {
 	if command.Inbox != nil || command.Kind == ProcessBatch {
 		return true // A duplicate message gets its stored response.
 	}
-	reads := func(o Op) bool { return o.Kind == Get || o.Kind == ReadRange || o.Kind == JoinLock || o.Previous }
+	reads := func(o Op) bool {
+		return o.Kind == Get || o.Kind == ReadRange || o.Kind == JoinLock || o.Kind == PutNext || o.Previous
+	}
 	return reads(command.Op) ||
 		slices.ContainsFunc(command.Txn.Then, reads) ||
 		slices.ContainsFunc(command.Txn.Else, reads)

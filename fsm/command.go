@@ -52,7 +52,9 @@ const (
 	// exist.
 	PutKeepTTL Kind = 13
 	// Refresh sets the expiry of a key, without a revision or an event.
-	Refresh     Kind = 14
+	Refresh Kind = 14
+	// PutNext creates the next key in commit order that has the prefix Op.Key.
+	PutNext     Kind = 15
 	Transaction Kind = 32
 	SetSettings Kind = 33
 	SetAccess   Kind = 34
@@ -69,7 +71,7 @@ const (
 // Op is one operation on the key space. Fields that its kind does not use must be zero.
 type Op struct {
 	Kind     Kind
-	Key      []byte // the key, or the start of a range
+	Key      []byte // the key, the start of a range, or the prefix of a PutNext
 	Value    []byte // value of a put, or suffix of an append
 	End      []byte // exclusive end of a range; empty means unbounded
 	Delta    int64  // amount that an increment adds
@@ -112,6 +114,8 @@ func (k Kind) allowedFields() (fields uint64, ok bool) {
 		return hasValue | hasPrevious, true
 	case Refresh:
 		return hasTTL, true
+	case PutNext:
+		return hasValue | hasTTL, true
 	case Append, JoinLock, TryLock:
 		return hasValue, true
 	case Get, CheckLock:
@@ -214,10 +218,12 @@ type Relation uint8
 
 // Comparison operators.
 const (
-	Equal    Relation = 1
-	NotEqual Relation = 2
-	Less     Relation = 3
-	Greater  Relation = 4
+	Equal          Relation = 1
+	NotEqual       Relation = 2
+	Less           Relation = 3
+	Greater        Relation = 4
+	LessOrEqual    Relation = 5
+	GreaterOrEqual Relation = 6
 )
 
 // Target is the attribute of a key that a comparison tests.
@@ -280,9 +286,9 @@ func (l atLevel) decodeCompare(r *canon.Reader) (compare Compare) {
 
 // validAt reports whether a feature level accepts the comparison.
 func (c *Compare) validAt(level atLevel) bool {
-	knownRelation := Equal <= c.Relation && c.Relation <= Greater
-	knownTarget := TargetValue <= c.Target && c.Target <= TargetInteger && c.Target.minLevel() <= level
-	if !knownRelation || !knownTarget {
+	knownRelation := Equal <= c.Relation && c.Relation <= GreaterOrEqual
+	knownTarget := TargetValue <= c.Target && c.Target <= TargetInteger
+	if !knownRelation || !knownTarget || c.minLevel() > level {
 		return false
 	}
 	if c.Target == TargetExists {

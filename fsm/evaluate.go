@@ -165,8 +165,8 @@ func (s *State) singleOp(op *Op) *Answer {
 	response.Succeeded = true
 	response.Ops = memory.results[:]
 	s.avoidQueueRevisions(*op)
-	if failure := s.op(op, &response.Ops[0]); failure != nil {
-		return failure
+	if failure := s.op(op, 0, &response.Ops[0]); failure != nil {
+		return s.withKey(failure, op.Key)
 	}
 	return response
 }
@@ -213,12 +213,9 @@ func (s *State) txn(txn *Txn, response *Answer) *Answer {
 func (s *State) allHold(compares []Compare) (bool, *Answer) {
 	all := true
 	for i := range compares {
-		if failure := s.checkKey(compares[i].Key); failure != nil {
-			return false, failure
-		}
 		holds, failure := s.holds(&compares[i])
 		if failure != nil {
-			return false, failure
+			return false, s.withKey(failure, compares[i].Key)
 		}
 		all = all && holds
 	}
@@ -235,8 +232,8 @@ func (s *State) ops(ops []Op, response *Answer) *Answer {
 	response.Ops = append(response.Ops, make([]OpResult, len(ops))...)
 	for i := range ops {
 		result := &response.Ops[i]
-		if failure := s.op(&ops[i], result); failure != nil {
-			return failure
+		if failure := s.op(&ops[i], i, result); failure != nil {
+			return s.withKey(failure, ops[i].Key)
 		}
 		size := result.dataBytes()
 		if readBytes > maxBytes {
@@ -258,6 +255,9 @@ func (o *OpResult) dataBytes() (size uint64) {
 
 // holds reports whether a comparison is true, or returns a failure if it cannot be evaluated.
 func (s *State) holds(compare *Compare) (bool, *Answer) {
+	if failure := s.checkKey(compare.Key); failure != nil {
+		return false, failure
+	}
 	current := s.keys.get(string(compare.Key), s.time)
 	if compare.Target != TargetInteger {
 		return compare.holds(&current), nil
@@ -301,6 +301,10 @@ func (r Relation) holds(order int) bool {
 		return order < 0
 	case Greater:
 		return order > 0
+	case LessOrEqual:
+		return order <= 0
+	case GreaterOrEqual:
+		return order >= 0
 	}
 	return false
 }
@@ -315,9 +319,9 @@ func (s *State) checkKey(key []byte) *Answer {
 	return nil
 }
 
-// op runs one operation. It returns nil on success. On failure, the caller must discard the changes
-// made so far.
-func (s *State) op(op *Op, out *OpResult) *Answer {
+// op runs the operation that has the given position in its branch. It returns nil on success. On
+// failure, the caller must discard the changes made so far.
+func (s *State) op(op *Op, position int, out *OpResult) *Answer {
 	switch op.Kind {
 	case DeleteRange:
 		out.Deleted = s.keys.removeRange(string(op.Key), string(op.End), s.time)
@@ -325,6 +329,8 @@ func (s *State) op(op *Op, out *OpResult) *Answer {
 	case ReadRange:
 		s.readRange(op, out)
 		return nil
+	case PutNext:
+		return s.putNext(op, position, out)
 	}
 	if failure := s.checkKey(op.Key); failure != nil {
 		return failure

@@ -34,7 +34,7 @@ import (
 //	   branch; duplicates that report an operator's verdict; ImportItems
 //	7  PutKeepTTL and Refresh
 //	8  entities that last while a message waits for an operator; undeclared consumers that follow a
-//	   raise of the default retention
+//	   raise of the default retention; PutNext; LessOrEqual and GreaterOrEqual; the key of a failure
 const FeatureLevel = 8
 
 // MinServingLevel is the lowest feature level at which a cluster accepts requests. The state machine
@@ -90,6 +90,9 @@ func (l atLevel) supports(kind Kind) bool { return kind.minLevel() <= l }
 
 // minLevel returns the feature level that introduced the kind.
 func (k Kind) minLevel() atLevel {
+	if k == PutNext {
+		return ledgerLevel
+	}
 	if k == PutKeepTTL || k == Refresh {
 		return refreshLevel
 	}
@@ -117,20 +120,23 @@ func (k Kind) minLevel() atLevel {
 	return 1
 }
 
-// minLevel returns the feature level that introduced the target.
-func (t Target) minLevel() atLevel {
-	if t == TargetInteger {
+// minLevel returns the feature level that introduced the comparison's relation and target.
+func (c *Compare) minLevel() atLevel {
+	if c.Relation == LessOrEqual || c.Relation == GreaterOrEqual {
+		return ledgerLevel
+	}
+	if c.Target == TargetInteger {
 		return 2
 	}
 	return 1
 }
 
 // Level returns the feature level that the command requires. Do not propose the command while the
-// cluster is at a lower level.
+// cluster is at a lower level. For a batch, it decodes every call.
 func (c *Command) Level() uint64 {
 	level := max(c.Kind.minLevel(), callLevel(c.Inbox))
-	if c.Kind == ProcessBatch && slices.ContainsFunc(c.Calls, inbox.EncodesIntent) {
-		level = max(level, intentLevel)
+	if c.Kind == ProcessBatch {
+		level = max(level, levelOfCalls(c.Calls))
 	}
 	for _, change := range c.Changes {
 		level = max(level, change.Setting.minLevel())
@@ -139,7 +145,7 @@ func (c *Command) Level() uint64 {
 		level = max(level, monitorLevel)
 	}
 	for i := range c.Txn.Compares {
-		level = max(level, c.Txn.Compares[i].Target.minLevel())
+		level = max(level, c.Txn.Compares[i].minLevel())
 	}
 	for _, ops := range [...][]Op{c.Txn.Then, c.Txn.Else} {
 		for i := range ops {
@@ -147,6 +153,17 @@ func (c *Command) Level() uint64 {
 		}
 	}
 	return uint64(level)
+}
+
+// levelOfCalls returns the highest feature level that any encoded call of a batch requires.
+func levelOfCalls(calls [][]byte) (level atLevel) {
+	for _, encoded := range calls {
+		call, err := DecodeCommand(encoded)
+		if err == nil { // Every version rejects any other call in the same way.
+			level = max(level, atLevel(call.Level()))
+		}
+	}
+	return level
 }
 
 // raiseLevel sets the feature level to the given level if that is higher than the current one. It

@@ -139,6 +139,7 @@ func (s *State) runMessageTxn(decision *inbox.Decision, command *Command, limits
 		// The message is not recorded, so its effects must be undone.
 		s.keys.discard()
 		response.Revision = s.keys.revision
+		dropCreatedKeys(response.Ops)
 	}
 	return response
 }
@@ -152,6 +153,11 @@ func (s *State) recordFailure(decision *inbox.Decision, call *inbox.Call, limits
 		return false
 	}
 	problem := decision.Ran(limits, nil, s.encodeResponse(response), false)
+	if problem != nil && response.Key != nil {
+		// If the key does not fit, record the failure without it.
+		response.Key = nil
+		problem = decision.Ran(limits, nil, s.encodeResponse(response), false)
+	}
 	if problem != nil {
 		return false
 	}

@@ -14,9 +14,10 @@ import (
 
 // levelFeatures lists the commands, operations, inbox calls and comparisons that a level added.
 type levelFeatures struct {
-	kinds   []Kind
-	calls   []inbox.Kind
-	targets []Target
+	kinds     []Kind
+	calls     []inbox.Kind
+	targets   []Target
+	relations []Relation
 }
 
 // frozenLevels gets an entry when a feature level is released. An entry must never change.
@@ -27,7 +28,8 @@ var frozenLevels = map[atLevel]levelFeatures{
 			inbox.Process, inbox.Begin, inbox.Extend, inbox.Complete, inbox.Abandon,
 			inbox.Resolve, inbox.SetConsumer, inbox.Redrive, inbox.Discard, inbox.Attach,
 		},
-		targets: []Target{TargetValue, TargetVersion, TargetModRevision, TargetCreateRevision, TargetExists},
+		targets:   []Target{TargetValue, TargetVersion, TargetModRevision, TargetCreateRevision, TargetExists},
+		relations: []Relation{Equal, NotEqual, Less, Greater},
 	},
 	2: {
 		kinds:   []Kind{IncrementWithMin, SetAccess},
@@ -75,9 +77,23 @@ func TestReleasedLevelsGainNoComparisons(t *testing.T) {
 	for number := range 256 {
 		target := Target(number)
 		listsTarget := func(added levelFeatures) bool { return slices.Contains(added.targets, target) }
-		knowsTarget := func(level atLevel) bool { return decoderKnowsTarget(level, target) }
+		knowsTarget := func(level atLevel) bool {
+			return decoderAccepts(level, Compare{Key: []byte("k"), Relation: Equal, Target: target})
+		}
 		assert.Equal(t, frozenLevelsFrom(listsTarget), frozenLevelsWhere(knowsTarget),
 			"the released levels that know comparison target %d have changed; %s", target, useNextLevel)
+	}
+}
+
+func TestReleasedLevelsGainNoRelations(t *testing.T) {
+	for number := range 256 {
+		relation := Relation(number)
+		listsRelation := func(added levelFeatures) bool { return slices.Contains(added.relations, relation) }
+		knowsRelation := func(level atLevel) bool {
+			return decoderAccepts(level, Compare{Key: []byte("k"), Relation: relation, Target: TargetValue})
+		}
+		assert.Equal(t, frozenLevelsFrom(listsRelation), frozenLevelsWhere(knowsRelation),
+			"the released levels that know relation %d have changed; %s", relation, useNextLevel)
 	}
 }
 
@@ -117,8 +133,7 @@ func decoderKnowsKind(level atLevel, kind Kind) bool {
 	return !errors.Is(asCommand, errUnknownKind) || !errors.Is(asOperation, errUnknownKind)
 }
 
-func decoderKnowsTarget(level atLevel, target Target) bool {
-	compare := Compare{Key: []byte("k"), Relation: Equal, Target: target}
+func decoderAccepts(level atLevel, compare Compare) bool {
 	reader := canon.NewReader(compare.append(nil))
 	level.decodeCompare(reader)
 	return reader.Done() == nil

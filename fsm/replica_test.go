@@ -139,7 +139,7 @@ func call(t *rapid.T) inbox.Call {
 
 func op(t *rapid.T) Op {
 	key := []byte(rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "key"))
-	switch rapid.IntRange(0, 7).Draw(t, "op") {
+	switch rapid.IntRange(0, 8).Draw(t, "op") {
 	case 0:
 		return Op{Kind: Put, Key: key, Value: []byte("text"), TTL: rapid.Uint64Range(0, 3000).Draw(t, "ttl"), Previous: true}
 	case 1:
@@ -152,6 +152,8 @@ func op(t *rapid.T) Op {
 		return Op{Kind: PutKeepTTL, Key: key, Value: []byte("7")}
 	case 5:
 		return Op{Kind: Refresh, Key: key, TTL: rapid.Uint64Range(0, 3000).Draw(t, "ttl")}
+	case 6:
+		return Op{Kind: PutNext, Key: append(key, '/'), TTL: rapid.Uint64Range(0, 3000).Draw(t, "ttl")}
 	}
 	return Op{Kind: Increment, Key: key, Delta: 1}
 }

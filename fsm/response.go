@@ -50,7 +50,9 @@ const (
 	LocksSuspended Failure = 21
 	// KeyNotFound means that the key of a PutKeepTTL operation is missing or has expired.
 	KeyNotFound Failure = 22
-	numFailures Failure = 23
+	// LaterKeyExists means that Answer.Key sorts after the key that a PutNext would create.
+	LaterKeyExists Failure = 23
+	numFailures    Failure = 24
 	// InboxFailure is the base value for inbox failures. Each inbox failure equals InboxFailure
 	// plus an [inbox.Code].
 	InboxFailure Failure = 64
@@ -64,6 +66,9 @@ type Answer struct {
 	Limit uint64
 	// Detail names the offending field or setting. It is stored, so its text must never change.
 	Detail string
+	// Key is the key of the operation that failed, or of the comparison that could not be evaluated.
+	// It must stay out of error texts, which operators can read without permissions for keys.
+	Key []byte
 	// Revision is the revision of the key space after the command.
 	Revision uint64
 	// Succeeded reports whether all comparisons were true. It is also true for a command that has
@@ -90,7 +95,7 @@ type OpResult struct {
 	Deleted uint64     // number of keys that a delete removed
 	Number  int64      // value after an increment; 1 if a refresh found its key
 	Length  uint64     // length of the value after an append
-	Keys    []KeyValue // previous value of a put or delete, result of a get, or page of a range
+	Keys    []KeyValue // previous value of a put or delete, result of a get or PutNext, or page of a range
 	Page    bool       // true if Keys is a page of a range
 	More    bool       // true if the range continues after this page
 }
@@ -119,7 +124,9 @@ func (a *Answer) append(b []byte) []byte {
 	if a.Batch != nil {
 		return appendBatch(append(b, batchMarker), a.Batch)
 	}
-	b = append(appendSources(b, a.Sources), byte(a.Failure))
+	b = appendSources(b, a.Sources)
+	b = appendFailureKey(b, a.Key)
+	b = append(b, byte(a.Failure))
 	if a.Failure != NoFailure {
 		b = canon.AppendUint(b, a.Limit)
 		b = canon.AppendBytes(b, a.Detail[:min(len(a.Detail), maxDetail)])
@@ -156,13 +163,19 @@ func (k *KeyValue) append(b []byte) []byte {
 func DecodeAnswer(b []byte) (*Answer, error) {
 	r := canon.NewReader(b)
 	response := new(Answer)
-	// The tag is either a Failure or one of two markers, which no Failure equals.
+	// The tag is either a Failure or one of three markers, which no Failure equals.
 	tag := r.Byte()
 	if tag == sourcesMarker {
 		response.Sources = decodeSources(r)
 		tag = r.Byte()
 	}
+	if tag == failureKeyMarker {
+		response.Key = decodeFailureKey(r)
+		tag = r.Byte()
+	}
 	switch failure := Failure(tag); {
+	case response.Key != nil && (failure == NoFailure || tag == batchMarker):
+		r.Fail(canon.ErrNotCanonical)
 	case tag == batchMarker && response.Sources == nil:
 		response.Batch = decodeBatch(r)
 	case !failure.known():

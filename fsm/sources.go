@@ -39,6 +39,9 @@ func (s *State) sourcesOf(command *Command, succeeded bool) (list []Source) {
 		case op.Kind == JoinLock, op.Kind == TryLock:
 			start, end := LockRange(op.Key)
 			list = append(list, Source{Key: []byte(start), Range: true, End: []byte(end)})
+		case op.Kind == PutNext:
+			start, end := NextKeyRange(op.Key)
+			list = append(list, Source{Key: start, Range: true, End: end})
 		default:
 			isRange := op.Kind == ReadRange || op.Kind == DeleteRange
 			list = append(list, Source{Key: op.Key, Range: isRange, End: op.End})

@@ -330,16 +330,6 @@ func DecodeCall(r *canon.Reader) (c Call) {
 	return c
 }
 
-// EncodesIntent reports whether an encoded call sets SequenceUnset or ElseBranch. It is much cheaper
-// than decoding the call.
-func EncodesIntent(call []byte) bool {
-	r := canon.NewReader(call)
-	r.Fixed(2) // the kind and the scope
-	r.Bytes(MaxConsumerBytes)
-	r.Bytes(MaxMessageKeyBytes)
-	return r.Uint()&hasIntent != 0
-}
-
 // Check validates the call independently of state and settings. It returns nil for a valid call.
 func (c *Call) Check() *Problem {
 	switch {

@@ -93,6 +93,7 @@ type Error struct {
 	Limit      uint64        // the limit that was exceeded, if Code has one
 	Quota      string        // with ErrInboxFull: the setting whose quota is exhausted, if the node reports it
 	User       string        // with ErrNotAllowed: the user who was denied, if the node reports it
+	Key        string        // the key at which a write failed, if the node reports it; not part of the text
 	Meta       Meta          // the log entry that decided the failure, if any
 	Cause      error         // the underlying error, such as the context's cause, or nil
 

@@ -74,6 +74,7 @@ type OpResult struct {
 	Previous  *KeyValue  // the key read by OpGet or requested with ReturnPrevious; nil if absent
 	KeyValues []KeyValue // the page read by OpRange
 	More      bool       // the range has more keys after this page
+	Key       string     // the key that OpPutNext created
 }
 
 // Result is the general form of a write's result.

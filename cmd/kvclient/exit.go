@@ -119,6 +119,9 @@ func (a *app) report(err error) {
 	}
 	if !a.jsonErrors {
 		_, _ = fmt.Fprintf(a.stderr, "kvclient: %v\n", err)
+		if failed != nil && failed.Key != "" {
+			_, _ = fmt.Fprintf(a.stderr, "kvclient: the key is %s\n", quoted(failed.Key))
+		}
 		if e, ok := errors.AsType[*syntaxError](err); ok {
 			_, _ = fmt.Fprintf(a.stderr, "\n%s\nFor details, see 'kvclient help %s'.\n", e.command.synopsis(), e.command.name)
 		}
@@ -127,6 +130,9 @@ func (a *app) report(err error) {
 	f := fields{"code": code, "outcome": outcome.String(), "message": err.Error()}
 	if failed != nil && failed.RetryAfter > 0 {
 		f["retry_after_ms"] = failed.RetryAfter.Milliseconds()
+	}
+	if failed != nil && failed.Key != "" {
+		f.bytes("key", []byte(failed.Key))
 	}
 	b, _ := json.Marshal(fields{"error": f}) // marshaling strings and a number cannot fail
 	_, _ = fmt.Fprintf(a.stderr, "%s\n", b)

@@ -44,7 +44,7 @@ func (a *app) process(ctx context.Context, consumer string, m client.Message, re
 		if r.Duplicate {
 			plain = "duplicate\n"
 		}
-		f := fields{"duplicate": r.Duplicate, "result_gone": r.ResultGone}
+		f := fields{"duplicate": r.Duplicate, "result_gone": r.ResultGone, "ops": opResults(r.Txn.Ops)}
 		f.bytes("result", r.Result)
 		return a.printResult(plain, f, r.Txn.Meta)
 	})

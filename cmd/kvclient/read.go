@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -93,7 +94,8 @@ var listCommand = &command{
 	details: `PREFIX is literal: * is not a wildcard. With -o table, VALUE is empty unless you pass --values.
 Keys are read in pages, so a list or count is not a snapshot unless you pass --consistent.`,
 	examples: "kvclient list\nkvclient list session/ --values --limit 20\nkvclient list accounts/ --values --consistent\n" +
-		"kvclient list session/ --count\nkvclient list orders/ --reverse --limit 1\n",
+		"kvclient list session/ --count\nkvclient list orders/ --reverse --limit 1\n" +
+		"kvclient list orders/ --after orders/1041\n",
 	minArgs: 0, maxArgs: 1,
 	prepare: func(fs *pflag.FlagSet) runner {
 		var r readFlags
@@ -102,6 +104,7 @@ Keys are read in pages, so a list or count is not a snapshot unless you pass --c
 		limit := fs.Uint64("limit", 0, "maximum number of keys to list or count; 0 for all")
 		reverse := fs.Bool("reverse", false, "start with the last key; not with --consistent")
 		count := fs.Bool("count", false, "print only the number of keys")
+		after := fs.String("after", "", "continue a listing after this `KEY`, which must start with PREFIX; with --reverse, list the keys before it")
 		return func(ctx context.Context, a *app, args []string) error {
 			if *count && *values {
 				return usagef("--count cannot be combined with --values")
@@ -113,7 +116,10 @@ Keys are read in pages, so a list or count is not a snapshot unless you pass --c
 			if len(args) > 0 {
 				prefix = args[0]
 			}
-			l := listing{app: a, values: *values, count: *count, reverse: *reverse, limit: *limit, flags: r}
+			if *after != "" && !strings.HasPrefix(*after, prefix) {
+				return usagef("--after needs a whole key that starts with %q, not %q", prefix, *after)
+			}
+			l := listing{app: a, values: *values, count: *count, reverse: *reverse, limit: *limit, after: *after, flags: r}
 			return l.printPrefix(ctx, prefix)
 		}
 	},
@@ -134,15 +140,28 @@ func (l *listing) printPrefix(ctx context.Context, prefix string) error {
 	if l.limit > 0 {
 		options = append(options, client.Limit(l.limit))
 	}
+	start, end := l.keyRange()
 	return l.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
-		return l.printPages(c.Pages(ctx, prefix, client.PrefixEnd(prefix), options...))
+		return l.printPages(c.Pages(ctx, start, end, options...))
 	})
+}
+
+// keyRange returns the range of the keys that have the prefix and follow --after in the listing.
+func (l *listing) keyRange() (start, end string) {
+	switch {
+	case l.after == "":
+		return l.prefix, client.PrefixEnd(l.prefix)
+	case l.reverse:
+		return l.prefix, l.after
+	}
+	return l.after + "\x00", client.PrefixEnd(l.prefix)
 }
 
 // listing prints a list of keys, or their number.
 type listing struct {
 	*app
 	prefix  string
+	after   string
 	values  bool
 	count   bool
 	reverse bool

@@ -13,10 +13,13 @@ import (
 
 var txnCommand = &command{
 	name: "txn", summary: "Run an atomic transaction, read as JSON from standard input.",
-	details:  "Exits with 4 if a comparison fails, even if the else branch was applied.",
-	examples: `echo '{"compare":[{"key":"a","exists":false}],"then":[{"put":{"key":"a","value":"1"}}],"else":[{"get":{"key":"a"}}]}' | kvclient txn` + "\n",
-	writes:   true,
-	prepare:  noFlags(func(ctx context.Context, a *app, _ []string) error { return a.txn(ctx) }),
+	details: `Prints the key and value of each get, and the new key of each put_next.
+Exits with 4 if a comparison fails, even if the else branch was applied.`,
+	examples: `echo '{"compare":[{"key":"a","exists":false}],"then":[{"put":{"key":"a","value":"1"}}],"else":[{"get":{"key":"a"}}]}' | kvclient txn
+echo '{"then":[{"put_next":{"prefix":"history/a/","value":"created"}}]}' | kvclient txn
+`,
+	writes:  true,
+	prepare: noFlags(func(ctx context.Context, a *app, _ []string) error { return a.txn(ctx) }),
 }
 
 func (a *app) txn(ctx context.Context) error {
@@ -67,14 +70,6 @@ func (a *app) readTxn(advice string) (*kvoncev1.Txn, error) {
 func endsWithClient(o *kvoncev1.Op) bool { return o.GetPutEphemeral() != nil || o.GetJoinLock() != nil }
 
 func (a *app) txnResult(r client.TxnResult) error {
-	ops := []kvjson.Object{}
-	for _, o := range r.Ops {
-		wire := &kvoncev1.OpResult{Deleted: o.Deleted, Number: o.Number, Length: o.Length}
-		if o.Previous != nil {
-			wire.Previous = wireKeyValue(*o.Previous)
-		}
-		ops = append(ops, kvjson.OpResult(wire))
-	}
 	plain := "succeeded\n"
 	if !r.Succeeded {
 		plain = "compare failed\n"
@@ -83,12 +78,28 @@ func (a *app) txnResult(r client.TxnResult) error {
 		if o.Previous != nil {
 			plain += fmt.Sprintf("%s\t%s\n", quoted(o.Previous.Key), quoted(string(o.Previous.Value)))
 		}
+		if o.Key != "" {
+			plain += quoted(o.Key) + "\n"
+		}
 	}
-	if err := a.printResult(plain, fields{"succeeded": r.Succeeded, "ops": ops}, r.Meta); err != nil {
+	if err := a.printResult(plain, fields{"succeeded": r.Succeeded, "ops": opResults(r.Ops)}, r.Meta); err != nil {
 		return err
 	}
 	if !r.Succeeded {
 		return compareFailedError(r)
 	}
 	return nil
+}
+
+// opResults returns the JSON objects for the results of a transaction's operations.
+func opResults(results []client.OpResult) []kvjson.Object {
+	objects := []kvjson.Object{}
+	for _, o := range results {
+		wire := &kvoncev1.OpResult{Deleted: o.Deleted, Number: o.Number, Length: o.Length, Key: []byte(o.Key)}
+		if o.Previous != nil {
+			wire.Previous = wireKeyValue(*o.Previous)
+		}
+		objects = append(objects, kvjson.OpResult(wire))
+	}
+	return objects
 }

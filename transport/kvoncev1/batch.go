@@ -9,7 +9,7 @@ func (x *BatchMessage) Call(consumer []byte) *InboxCall {
 // its batch.
 func (x *BatchResponse) Single(batch *Response) *Response {
 	out := &Response{Code: x.GetCode(), Outcome: x.GetOutcome(), Message: x.GetMessage(), Limit: x.GetLimit(),
-		Paused: x.GetPaused(), Quota: x.GetQuota(),
+		Paused: x.GetPaused(), Quota: x.GetQuota(), Key: x.GetKey(),
 		Replayed: batch.GetReplayed(), Index: batch.GetIndex(), Term: batch.GetTerm(), ClusterTimeMs: batch.GetClusterTimeMs()}
 	if c := x.GetCommand(); c != nil {
 		out.Result = &Response_Command{Command: c}

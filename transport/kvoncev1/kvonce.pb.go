@@ -271,6 +271,8 @@ const (
 	Code_NOT_RUN Code = 99
 	// The key of a put_keep_ttl is missing or has expired.
 	Code_NOT_FOUND Code = 100
+	// A key with the prefix of a put_next sorts after the key that it would create; see Response.key.
+	Code_LATER_KEY_EXISTS Code = 101
 )
 
 // Enum value maps for Code.
@@ -336,6 +338,7 @@ var (
 		98:  "VERSION_CHANGED",
 		99:  "NOT_RUN",
 		100: "NOT_FOUND",
+		101: "LATER_KEY_EXISTS",
 	}
 	Code_value = map[string]int32{
 		"CODE_UNSPECIFIED":    0,
@@ -398,6 +401,7 @@ var (
 		"VERSION_CHANGED":     98,
 		"NOT_RUN":             99,
 		"NOT_FOUND":           100,
+		"LATER_KEY_EXISTS":    101,
 	}
 )
 
@@ -596,7 +600,7 @@ func (x WatchRequest_Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WatchRequest_Mode.Descriptor instead.
 func (WatchRequest_Mode) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{35, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36, 0}
 }
 
 type Event_Type int32
@@ -649,7 +653,7 @@ func (x Event_Type) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Type.Descriptor instead.
 func (Event_Type) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{38, 0}
 }
 
 type Compare_Relation int32
@@ -660,6 +664,9 @@ const (
 	Compare_NOT_EQUAL            Compare_Relation = 2
 	Compare_LESS                 Compare_Relation = 3
 	Compare_GREATER              Compare_Relation = 4
+	// These two need feature level 8.
+	Compare_LESS_OR_EQUAL    Compare_Relation = 5
+	Compare_GREATER_OR_EQUAL Compare_Relation = 6
 )
 
 // Enum value maps for Compare_Relation.
@@ -670,6 +677,8 @@ var (
 		2: "NOT_EQUAL",
 		3: "LESS",
 		4: "GREATER",
+		5: "LESS_OR_EQUAL",
+		6: "GREATER_OR_EQUAL",
 	}
 	Compare_Relation_value = map[string]int32{
 		"RELATION_UNSPECIFIED": 0,
@@ -677,6 +686,8 @@ var (
 		"NOT_EQUAL":            2,
 		"LESS":                 3,
 		"GREATER":              4,
+		"LESS_OR_EQUAL":        5,
+		"GREATER_OR_EQUAL":     6,
 	}
 )
 
@@ -704,7 +715,7 @@ func (x Compare_Relation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Compare_Relation.Descriptor instead.
 func (Compare_Relation) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41, 0}
 }
 
 type Resolve_Verdict int32
@@ -759,7 +770,7 @@ func (x Resolve_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Resolve_Verdict.Descriptor instead.
 func (Resolve_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{63, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{64, 0}
 }
 
 type InboxResult_Status int32
@@ -861,7 +872,7 @@ func (x InboxResult_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use InboxResult_Status.Descriptor instead.
 func (InboxResult_Status) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77, 0}
 }
 
 // State is the processing state of a message.
@@ -929,7 +940,7 @@ func (x MessageRecord_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MessageRecord_State.Descriptor instead.
 func (MessageRecord_State) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88, 0}
 }
 
 type DeadLetter_Reason int32
@@ -984,7 +995,7 @@ func (x DeadLetter_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DeadLetter_Reason.Descriptor instead.
 func (DeadLetter_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89, 0}
 }
 
 type InboxItem_Type int32
@@ -1039,7 +1050,7 @@ func (x InboxItem_Type) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use InboxItem_Type.Descriptor instead.
 func (InboxItem_Type) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{120, 0}
 }
 
 // With any status but IMPORTED, the item changed nothing.
@@ -1113,7 +1124,7 @@ func (x ImportItems_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ImportItems_Status.Descriptor instead.
 func (ImportItems_Status) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{120, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{121, 0}
 }
 
 // State tells which record the registry has.
@@ -1174,7 +1185,7 @@ func (x ClientView_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClientView_State.Descriptor instead.
 func (ClientView_State) EnumDescriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{127, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{128, 0}
 }
 
 // SessionRequest is one frame from the client.
@@ -3554,6 +3565,74 @@ func (x *Refresh) GetTtlMs() uint64 {
 	return 0
 }
 
+// PutNext creates a key that consists of the prefix and 26 more bytes, and that sorts after all
+// keys which earlier PutNext operations created with that prefix. It needs feature level 8, and
+// write permission for the whole prefix. The transaction fails with LATER_KEY_EXISTS if a key with
+// the prefix would sort after the new one.
+//
+// In the result, key is the new key.
+type PutNext struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Must end in a slash.
+	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Value  []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	// The key expires after this much cluster time. 0 means no expiry.
+	TtlMs         uint64 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PutNext) Reset() {
+	*x = PutNext{}
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PutNext) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PutNext) ProtoMessage() {}
+
+func (x *PutNext) ProtoReflect() protoreflect.Message {
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PutNext.ProtoReflect.Descriptor instead.
+func (*PutNext) Descriptor() ([]byte, []int) {
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *PutNext) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *PutNext) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *PutNext) GetTtlMs() uint64 {
+	if x != nil {
+		return x.TtlMs
+	}
+	return 0
+}
+
 // Get reads one key inside a transaction or a read.
 type Get struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3564,7 +3643,7 @@ type Get struct {
 
 func (x *Get) Reset() {
 	*x = Get{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3655,7 @@ func (x *Get) String() string {
 func (*Get) ProtoMessage() {}
 
 func (x *Get) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[32]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3668,7 @@ func (x *Get) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Get.ProtoReflect.Descriptor instead.
 func (*Get) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{32}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Get) GetKey() []byte {
@@ -3618,7 +3697,7 @@ type JoinLock struct {
 
 func (x *JoinLock) Reset() {
 	*x = JoinLock{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3630,7 +3709,7 @@ func (x *JoinLock) String() string {
 func (*JoinLock) ProtoMessage() {}
 
 func (x *JoinLock) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[33]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3722,7 @@ func (x *JoinLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinLock.ProtoReflect.Descriptor instead.
 func (*JoinLock) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{33}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *JoinLock) GetName() []byte {
@@ -3677,7 +3756,7 @@ type CheckLock struct {
 
 func (x *CheckLock) Reset() {
 	*x = CheckLock{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3689,7 +3768,7 @@ func (x *CheckLock) String() string {
 func (*CheckLock) ProtoMessage() {}
 
 func (x *CheckLock) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[34]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3702,7 +3781,7 @@ func (x *CheckLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckLock.ProtoReflect.Descriptor instead.
 func (*CheckLock) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{34}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CheckLock) GetKey() []byte {
@@ -3731,7 +3810,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3743,7 +3822,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[35]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3756,7 +3835,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{35}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WatchRequest) GetHello() *Hello {
@@ -3831,7 +3910,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3843,7 +3922,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[36]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3856,7 +3935,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{36}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WatchResponse) GetWelcome() *Welcome {
@@ -3921,7 +4000,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3933,7 +4012,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[37]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3946,7 +4025,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{37}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Event) GetType() Event_Type {
@@ -3976,7 +4055,7 @@ type Txn struct {
 
 func (x *Txn) Reset() {
 	*x = Txn{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3988,7 +4067,7 @@ func (x *Txn) String() string {
 func (*Txn) ProtoMessage() {}
 
 func (x *Txn) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[38]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4001,7 +4080,7 @@ func (x *Txn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Txn.ProtoReflect.Descriptor instead.
 func (*Txn) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{38}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Txn) GetCompares() []*Compare {
@@ -4043,6 +4122,7 @@ type Op struct {
 	//	*Op_CheckLock
 	//	*Op_PutKeepTtl
 	//	*Op_Refresh
+	//	*Op_PutNext
 	Kind          isOp_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4050,7 +4130,7 @@ type Op struct {
 
 func (x *Op) Reset() {
 	*x = Op{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4062,7 +4142,7 @@ func (x *Op) String() string {
 func (*Op) ProtoMessage() {}
 
 func (x *Op) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[39]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4075,7 +4155,7 @@ func (x *Op) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Op.ProtoReflect.Descriptor instead.
 func (*Op) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{39}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Op) GetKind() isOp_Kind {
@@ -4202,6 +4282,15 @@ func (x *Op) GetRefresh() *Refresh {
 	return nil
 }
 
+func (x *Op) GetPutNext() *PutNext {
+	if x != nil {
+		if x, ok := x.Kind.(*Op_PutNext); ok {
+			return x.PutNext
+		}
+	}
+	return nil
+}
+
 type isOp_Kind interface {
 	isOp_Kind()
 }
@@ -4261,6 +4350,10 @@ type Op_Refresh struct {
 	Refresh *Refresh `protobuf:"bytes,13,opt,name=refresh,proto3,oneof"`
 }
 
+type Op_PutNext struct {
+	PutNext *PutNext `protobuf:"bytes,14,opt,name=put_next,json=putNext,proto3,oneof"`
+}
+
 func (*Op_Put) isOp_Kind() {}
 
 func (*Op_Delete) isOp_Kind() {}
@@ -4287,6 +4380,8 @@ func (*Op_PutKeepTtl) isOp_Kind() {}
 
 func (*Op_Refresh) isOp_Kind() {}
 
+func (*Op_PutNext) isOp_Kind() {}
+
 // Compare is a condition on one key. A missing key has version, mod revision and create revision 0.
 type Compare struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -4307,7 +4402,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4319,7 +4414,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[40]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4332,7 +4427,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{40}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Compare) GetKey() []byte {
@@ -4465,7 +4560,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4477,7 +4572,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[41]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4490,7 +4585,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetSettings) GetSettings() []*SetSettings_Setting {
@@ -4523,7 +4618,7 @@ type Read struct {
 
 func (x *Read) Reset() {
 	*x = Read{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4535,7 +4630,7 @@ func (x *Read) String() string {
 func (*Read) ProtoMessage() {}
 
 func (x *Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[42]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4548,7 +4643,7 @@ func (x *Read) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Read.ProtoReflect.Descriptor instead.
 func (*Read) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{42}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Read) GetConsistency() Consistency {
@@ -4691,7 +4786,7 @@ type AccessRead struct {
 
 func (x *AccessRead) Reset() {
 	*x = AccessRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4703,7 +4798,7 @@ func (x *AccessRead) String() string {
 func (*AccessRead) ProtoMessage() {}
 
 func (x *AccessRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[43]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4716,7 +4811,7 @@ func (x *AccessRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRead.ProtoReflect.Descriptor instead.
 func (*AccessRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{43}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{44}
 }
 
 // Access holds the access rules: roles, users, tokens, and whether authentication is enabled.
@@ -4732,7 +4827,7 @@ type Access struct {
 
 func (x *Access) Reset() {
 	*x = Access{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4744,7 +4839,7 @@ func (x *Access) String() string {
 func (*Access) ProtoMessage() {}
 
 func (x *Access) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[44]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4757,7 +4852,7 @@ func (x *Access) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Access.ProtoReflect.Descriptor instead.
 func (*Access) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{44}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Access) GetEnabled() bool {
@@ -4804,7 +4899,7 @@ type Range struct {
 
 func (x *Range) Reset() {
 	*x = Range{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4816,7 +4911,7 @@ func (x *Range) String() string {
 func (*Range) ProtoMessage() {}
 
 func (x *Range) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[45]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4829,7 +4924,7 @@ func (x *Range) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Range.ProtoReflect.Descriptor instead.
 func (*Range) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{45}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Range) GetStart() []byte {
@@ -4892,6 +4987,9 @@ type Response struct {
 	User string `protobuf:"bytes,14,opt,name=user,proto3" json:"user,omitempty"`
 	// With INBOX_FULL: the setting whose quota, or this consumer's share of it, is exhausted.
 	Quota string `protobuf:"bytes,16,opt,name=quota,proto3" json:"quota,omitempty"`
+	// From feature level 8: the key of the operation that failed, or of the comparison that could not
+	// be evaluated. With LATER_KEY_EXISTS, the later key. The message never contains it.
+	Key []byte `protobuf:"bytes,17,opt,name=key,proto3" json:"key,omitempty"`
 	// Types that are valid to be assigned to Result:
 	//
 	//	*Response_Command
@@ -4906,7 +5004,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4918,7 +5016,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[46]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4931,7 +5029,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{46}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Response) GetTag() uint64 {
@@ -5039,6 +5137,13 @@ func (x *Response) GetQuota() string {
 	return ""
 }
 
+func (x *Response) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 func (x *Response) GetResult() isResponse_Result {
 	if x != nil {
 		return x.Result
@@ -5112,13 +5217,14 @@ type BatchResponse struct {
 	Paused        bool                   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
 	Command       *CommandResult         `protobuf:"bytes,6,opt,name=command,proto3" json:"command,omitempty"`
 	Quota         string                 `protobuf:"bytes,7,opt,name=quota,proto3" json:"quota,omitempty"`
+	Key           []byte                 `protobuf:"bytes,8,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BatchResponse) Reset() {
 	*x = BatchResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5130,7 +5236,7 @@ func (x *BatchResponse) String() string {
 func (*BatchResponse) ProtoMessage() {}
 
 func (x *BatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[47]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5143,7 +5249,7 @@ func (x *BatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchResponse.ProtoReflect.Descriptor instead.
 func (*BatchResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{47}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *BatchResponse) GetCode() Code {
@@ -5195,6 +5301,13 @@ func (x *BatchResponse) GetQuota() string {
 	return ""
 }
 
+func (x *BatchResponse) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 // CommandResult is the result of a command.
 type CommandResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5213,7 +5326,7 @@ type CommandResult struct {
 
 func (x *CommandResult) Reset() {
 	*x = CommandResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5225,7 +5338,7 @@ func (x *CommandResult) String() string {
 func (*CommandResult) ProtoMessage() {}
 
 func (x *CommandResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[48]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5238,7 +5351,7 @@ func (x *CommandResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommandResult.ProtoReflect.Descriptor instead.
 func (*CommandResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{48}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CommandResult) GetRevision() uint64 {
@@ -5283,14 +5396,16 @@ type OpResult struct {
 	// Keys of a range.
 	Kvs []*KeyValue `protobuf:"bytes,5,rep,name=kvs,proto3" json:"kvs,omitempty"`
 	// The range has more keys. Continue after the last key returned.
-	More          bool `protobuf:"varint,6,opt,name=more,proto3" json:"more,omitempty"`
+	More bool `protobuf:"varint,6,opt,name=more,proto3" json:"more,omitempty"`
+	// The key that a PutNext created.
+	Key           []byte `protobuf:"bytes,7,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OpResult) Reset() {
 	*x = OpResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5302,7 +5417,7 @@ func (x *OpResult) String() string {
 func (*OpResult) ProtoMessage() {}
 
 func (x *OpResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[49]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5315,7 +5430,7 @@ func (x *OpResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpResult.ProtoReflect.Descriptor instead.
 func (*OpResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{49}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *OpResult) GetDeleted() uint64 {
@@ -5360,6 +5475,13 @@ func (x *OpResult) GetMore() bool {
 	return false
 }
 
+func (x *OpResult) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 // KeyValue is a key with its value and metadata.
 type KeyValue struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -5378,7 +5500,7 @@ type KeyValue struct {
 
 func (x *KeyValue) Reset() {
 	*x = KeyValue{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5390,7 +5512,7 @@ func (x *KeyValue) String() string {
 func (*KeyValue) ProtoMessage() {}
 
 func (x *KeyValue) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[50]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5403,7 +5525,7 @@ func (x *KeyValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyValue.ProtoReflect.Descriptor instead.
 func (*KeyValue) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{50}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *KeyValue) GetKey() []byte {
@@ -5471,7 +5593,7 @@ type Registered struct {
 
 func (x *Registered) Reset() {
 	*x = Registered{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5483,7 +5605,7 @@ func (x *Registered) String() string {
 func (*Registered) ProtoMessage() {}
 
 func (x *Registered) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[51]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5496,7 +5618,7 @@ func (x *Registered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Registered.ProtoReflect.Descriptor instead.
 func (*Registered) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{51}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Registered) GetClientId() uint64 {
@@ -5553,7 +5675,7 @@ type ReadResult struct {
 
 func (x *ReadResult) Reset() {
 	*x = ReadResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5565,7 +5687,7 @@ func (x *ReadResult) String() string {
 func (*ReadResult) ProtoMessage() {}
 
 func (x *ReadResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[52]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5578,7 +5700,7 @@ func (x *ReadResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResult.ProtoReflect.Descriptor instead.
 func (*ReadResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{52}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ReadResult) GetRevision() uint64 {
@@ -5676,7 +5798,7 @@ type InboxCall struct {
 
 func (x *InboxCall) Reset() {
 	*x = InboxCall{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5688,7 +5810,7 @@ func (x *InboxCall) String() string {
 func (*InboxCall) ProtoMessage() {}
 
 func (x *InboxCall) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[53]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5701,7 +5823,7 @@ func (x *InboxCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxCall.ProtoReflect.Descriptor instead.
 func (*InboxCall) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{53}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *InboxCall) GetConsumer() []byte {
@@ -6019,7 +6141,7 @@ type ProcessBatch struct {
 
 func (x *ProcessBatch) Reset() {
 	*x = ProcessBatch{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6031,7 +6153,7 @@ func (x *ProcessBatch) String() string {
 func (*ProcessBatch) ProtoMessage() {}
 
 func (x *ProcessBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[54]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6044,7 +6166,7 @@ func (x *ProcessBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessBatch.ProtoReflect.Descriptor instead.
 func (*ProcessBatch) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{54}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ProcessBatch) GetConsumer() []byte {
@@ -6072,7 +6194,7 @@ type BatchMessage struct {
 
 func (x *BatchMessage) Reset() {
 	*x = BatchMessage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6084,7 +6206,7 @@ func (x *BatchMessage) String() string {
 func (*BatchMessage) ProtoMessage() {}
 
 func (x *BatchMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[55]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6097,7 +6219,7 @@ func (x *BatchMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchMessage.ProtoReflect.Descriptor instead.
 func (*BatchMessage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{55}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *BatchMessage) GetMessageKey() []byte {
@@ -6140,7 +6262,7 @@ type Delivery struct {
 
 func (x *Delivery) Reset() {
 	*x = Delivery{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6152,7 +6274,7 @@ func (x *Delivery) String() string {
 func (*Delivery) ProtoMessage() {}
 
 func (x *Delivery) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[56]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6165,7 +6287,7 @@ func (x *Delivery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delivery.ProtoReflect.Descriptor instead.
 func (*Delivery) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{56}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Delivery) GetFingerprint() []byte {
@@ -6235,7 +6357,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6247,7 +6369,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[57]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6260,7 +6382,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{57}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Process) GetDelivery() *Delivery {
@@ -6321,7 +6443,7 @@ type Begin struct {
 
 func (x *Begin) Reset() {
 	*x = Begin{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6333,7 +6455,7 @@ func (x *Begin) String() string {
 func (*Begin) ProtoMessage() {}
 
 func (x *Begin) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[58]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6346,7 +6468,7 @@ func (x *Begin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Begin.ProtoReflect.Descriptor instead.
 func (*Begin) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{58}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Begin) GetDelivery() *Delivery {
@@ -6402,7 +6524,7 @@ type Extend struct {
 
 func (x *Extend) Reset() {
 	*x = Extend{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6414,7 +6536,7 @@ func (x *Extend) String() string {
 func (*Extend) ProtoMessage() {}
 
 func (x *Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[59]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6427,7 +6549,7 @@ func (x *Extend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extend.ProtoReflect.Descriptor instead.
 func (*Extend) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{59}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Extend) GetFence() uint64 {
@@ -6461,7 +6583,7 @@ type Complete struct {
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6473,7 +6595,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[60]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6486,7 +6608,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{60}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Complete) GetFence() uint64 {
@@ -6551,7 +6673,7 @@ type Abandon struct {
 
 func (x *Abandon) Reset() {
 	*x = Abandon{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6563,7 +6685,7 @@ func (x *Abandon) String() string {
 func (*Abandon) ProtoMessage() {}
 
 func (x *Abandon) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[61]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6576,7 +6698,7 @@ func (x *Abandon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abandon.ProtoReflect.Descriptor instead.
 func (*Abandon) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{61}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Abandon) GetFence() uint64 {
@@ -6636,7 +6758,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6648,7 +6770,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[62]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6661,7 +6783,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{62}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Release) GetFence() uint64 {
@@ -6692,7 +6814,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6704,7 +6826,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[63]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6717,7 +6839,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{63}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Resolve) GetVerdict() Resolve_Verdict {
@@ -6757,7 +6879,7 @@ type Spans struct {
 
 func (x *Spans) Reset() {
 	*x = Spans{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6769,7 +6891,7 @@ func (x *Spans) String() string {
 func (*Spans) ProtoMessage() {}
 
 func (x *Spans) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[64]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6782,7 +6904,7 @@ func (x *Spans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Spans.ProtoReflect.Descriptor instead.
 func (*Spans) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{64}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Spans) GetRetentionMs() uint64 {
@@ -6824,7 +6946,7 @@ type SetConsumer struct {
 
 func (x *SetConsumer) Reset() {
 	*x = SetConsumer{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6836,7 +6958,7 @@ func (x *SetConsumer) String() string {
 func (*SetConsumer) ProtoMessage() {}
 
 func (x *SetConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[65]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6849,7 +6971,7 @@ func (x *SetConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetConsumer.ProtoReflect.Descriptor instead.
 func (*SetConsumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{65}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *SetConsumer) GetSpans() *Spans {
@@ -6873,7 +6995,7 @@ type Redrive struct {
 
 func (x *Redrive) Reset() {
 	*x = Redrive{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6885,7 +7007,7 @@ func (x *Redrive) String() string {
 func (*Redrive) ProtoMessage() {}
 
 func (x *Redrive) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[66]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6898,7 +7020,7 @@ func (x *Redrive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redrive.ProtoReflect.Descriptor instead.
 func (*Redrive) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{66}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Redrive) GetFingerprint() []byte {
@@ -6932,7 +7054,7 @@ type Discard struct {
 
 func (x *Discard) Reset() {
 	*x = Discard{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6944,7 +7066,7 @@ func (x *Discard) String() string {
 func (*Discard) ProtoMessage() {}
 
 func (x *Discard) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[67]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6957,7 +7079,7 @@ func (x *Discard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Discard.ProtoReflect.Descriptor instead.
 func (*Discard) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{67}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Discard) GetFingerprint() []byte {
@@ -6979,7 +7101,7 @@ type Attach struct {
 
 func (x *Attach) Reset() {
 	*x = Attach{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6991,7 +7113,7 @@ func (x *Attach) String() string {
 func (*Attach) ProtoMessage() {}
 
 func (x *Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[68]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7004,7 +7126,7 @@ func (x *Attach) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attach.ProtoReflect.Descriptor instead.
 func (*Attach) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{68}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Attach) GetFingerprint() []byte {
@@ -7041,7 +7163,7 @@ type Retry struct {
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7053,7 +7175,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[69]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7066,7 +7188,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{69}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Retry) GetFingerprint() []byte {
@@ -7088,7 +7210,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7100,7 +7222,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[70]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7113,7 +7235,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{70}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Pause) GetAll() bool {
@@ -7134,7 +7256,7 @@ type Resume struct {
 
 func (x *Resume) Reset() {
 	*x = Resume{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7146,7 +7268,7 @@ func (x *Resume) String() string {
 func (*Resume) ProtoMessage() {}
 
 func (x *Resume) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[71]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7159,7 +7281,7 @@ func (x *Resume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resume.ProtoReflect.Descriptor instead.
 func (*Resume) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{71}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Resume) GetAll() bool {
@@ -7183,7 +7305,7 @@ type Stop struct {
 
 func (x *Stop) Reset() {
 	*x = Stop{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7195,7 +7317,7 @@ func (x *Stop) String() string {
 func (*Stop) ProtoMessage() {}
 
 func (x *Stop) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[72]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7208,7 +7330,7 @@ func (x *Stop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stop.ProtoReflect.Descriptor instead.
 func (*Stop) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{72}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Stop) GetReason() string {
@@ -7227,7 +7349,7 @@ type Unstop struct {
 
 func (x *Unstop) Reset() {
 	*x = Unstop{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7239,7 +7361,7 @@ func (x *Unstop) String() string {
 func (*Unstop) ProtoMessage() {}
 
 func (x *Unstop) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[73]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7252,7 +7374,7 @@ func (x *Unstop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unstop.ProtoReflect.Descriptor instead.
 func (*Unstop) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{73}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74}
 }
 
 // RetryCorrected is like Retry, but admits a corrected body in place of the rejected one. The old
@@ -7269,7 +7391,7 @@ type RetryCorrected struct {
 
 func (x *RetryCorrected) Reset() {
 	*x = RetryCorrected{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7281,7 +7403,7 @@ func (x *RetryCorrected) String() string {
 func (*RetryCorrected) ProtoMessage() {}
 
 func (x *RetryCorrected) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[74]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7294,7 +7416,7 @@ func (x *RetryCorrected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryCorrected.ProtoReflect.Descriptor instead.
 func (*RetryCorrected) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{74}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RetryCorrected) GetFingerprint() []byte {
@@ -7334,7 +7456,7 @@ type IfVersion struct {
 
 func (x *IfVersion) Reset() {
 	*x = IfVersion{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7346,7 +7468,7 @@ func (x *IfVersion) String() string {
 func (*IfVersion) ProtoMessage() {}
 
 func (x *IfVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[75]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7359,7 +7481,7 @@ func (x *IfVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IfVersion.ProtoReflect.Descriptor instead.
 func (*IfVersion) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{75}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *IfVersion) GetVersion() string {
@@ -7531,7 +7653,7 @@ type InboxResult struct {
 
 func (x *InboxResult) Reset() {
 	*x = InboxResult{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7543,7 +7665,7 @@ func (x *InboxResult) String() string {
 func (*InboxResult) ProtoMessage() {}
 
 func (x *InboxResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[76]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7556,7 +7678,7 @@ func (x *InboxResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxResult.ProtoReflect.Descriptor instead.
 func (*InboxResult) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{76}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *InboxResult) GetStatus() InboxResult_Status {
@@ -7713,7 +7835,7 @@ type InboxRead struct {
 
 func (x *InboxRead) Reset() {
 	*x = InboxRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7725,7 +7847,7 @@ func (x *InboxRead) String() string {
 func (*InboxRead) ProtoMessage() {}
 
 func (x *InboxRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[77]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7738,7 +7860,7 @@ func (x *InboxRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxRead.ProtoReflect.Descriptor instead.
 func (*InboxRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{77}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *InboxRead) GetConsumer() []byte {
@@ -7892,7 +8014,7 @@ type GetMessage struct {
 
 func (x *GetMessage) Reset() {
 	*x = GetMessage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7904,7 +8026,7 @@ func (x *GetMessage) String() string {
 func (*GetMessage) ProtoMessage() {}
 
 func (x *GetMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[78]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7917,7 +8039,7 @@ func (x *GetMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMessage.ProtoReflect.Descriptor instead.
 func (*GetMessage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{78}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetMessage) GetMessageKey() []byte {
@@ -7945,7 +8067,7 @@ type ListMessages struct {
 
 func (x *ListMessages) Reset() {
 	*x = ListMessages{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7957,7 +8079,7 @@ func (x *ListMessages) String() string {
 func (*ListMessages) ProtoMessage() {}
 
 func (x *ListMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[79]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7970,7 +8092,7 @@ func (x *ListMessages) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessages.ProtoReflect.Descriptor instead.
 func (*ListMessages) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{79}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListMessages) GetState() MessageRecord_State {
@@ -8033,7 +8155,7 @@ type ListDeadLetters struct {
 
 func (x *ListDeadLetters) Reset() {
 	*x = ListDeadLetters{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8045,7 +8167,7 @@ func (x *ListDeadLetters) String() string {
 func (*ListDeadLetters) ProtoMessage() {}
 
 func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[80]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8058,7 +8180,7 @@ func (x *ListDeadLetters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadLetters.ProtoReflect.Descriptor instead.
 func (*ListDeadLetters) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{80}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListDeadLetters) GetMessageKey() []byte {
@@ -8127,7 +8249,7 @@ type InboxFilter struct {
 
 func (x *InboxFilter) Reset() {
 	*x = InboxFilter{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8139,7 +8261,7 @@ func (x *InboxFilter) String() string {
 func (*InboxFilter) ProtoMessage() {}
 
 func (x *InboxFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[81]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8152,7 +8274,7 @@ func (x *InboxFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxFilter.ProtoReflect.Descriptor instead.
 func (*InboxFilter) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{81}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *InboxFilter) GetKeyPrefix() []byte {
@@ -8218,7 +8340,7 @@ type InboxCursor struct {
 
 func (x *InboxCursor) Reset() {
 	*x = InboxCursor{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8230,7 +8352,7 @@ func (x *InboxCursor) String() string {
 func (*InboxCursor) ProtoMessage() {}
 
 func (x *InboxCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[82]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8243,7 +8365,7 @@ func (x *InboxCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxCursor.ProtoReflect.Descriptor instead.
 func (*InboxCursor) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{82}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *InboxCursor) GetMessageKey() []byte {
@@ -8279,7 +8401,7 @@ type ListStopped struct {
 
 func (x *ListStopped) Reset() {
 	*x = ListStopped{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8291,7 +8413,7 @@ func (x *ListStopped) String() string {
 func (*ListStopped) ProtoMessage() {}
 
 func (x *ListStopped) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[83]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8304,7 +8426,7 @@ func (x *ListStopped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStopped.ProtoReflect.Descriptor instead.
 func (*ListStopped) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{83}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListStopped) GetAfterMessageKey() []byte {
@@ -8333,7 +8455,7 @@ type ListConsumers struct {
 
 func (x *ListConsumers) Reset() {
 	*x = ListConsumers{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8345,7 +8467,7 @@ func (x *ListConsumers) String() string {
 func (*ListConsumers) ProtoMessage() {}
 
 func (x *ListConsumers) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[84]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8358,7 +8480,7 @@ func (x *ListConsumers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConsumers.ProtoReflect.Descriptor instead.
 func (*ListConsumers) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{84}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListConsumers) GetLimit() uint64 {
@@ -8384,7 +8506,7 @@ type GetInboxStats struct {
 
 func (x *GetInboxStats) Reset() {
 	*x = GetInboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8396,7 +8518,7 @@ func (x *GetInboxStats) String() string {
 func (*GetInboxStats) ProtoMessage() {}
 
 func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[85]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8409,7 +8531,7 @@ func (x *GetInboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetInboxStats.ProtoReflect.Descriptor instead.
 func (*GetInboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{85}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
 }
 
 // InboxView is the result of an InboxRead. Only the field for the kind of query is set.
@@ -8438,7 +8560,7 @@ type InboxView struct {
 
 func (x *InboxView) Reset() {
 	*x = InboxView{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8450,7 +8572,7 @@ func (x *InboxView) String() string {
 func (*InboxView) ProtoMessage() {}
 
 func (x *InboxView) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[86]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8463,7 +8585,7 @@ func (x *InboxView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxView.ProtoReflect.Descriptor instead.
 func (*InboxView) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{86}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *InboxView) GetMessages() []*MessageRecord {
@@ -8592,7 +8714,7 @@ type MessageRecord struct {
 
 func (x *MessageRecord) Reset() {
 	*x = MessageRecord{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8604,7 +8726,7 @@ func (x *MessageRecord) String() string {
 func (*MessageRecord) ProtoMessage() {}
 
 func (x *MessageRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[87]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8617,7 +8739,7 @@ func (x *MessageRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageRecord.ProtoReflect.Descriptor instead.
 func (*MessageRecord) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{87}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *MessageRecord) GetMessageKey() []byte {
@@ -8848,7 +8970,7 @@ type DeadLetter struct {
 
 func (x *DeadLetter) Reset() {
 	*x = DeadLetter{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8860,7 +8982,7 @@ func (x *DeadLetter) String() string {
 func (*DeadLetter) ProtoMessage() {}
 
 func (x *DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[88]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8873,7 +8995,7 @@ func (x *DeadLetter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadLetter.ProtoReflect.Descriptor instead.
 func (*DeadLetter) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{88}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DeadLetter) GetMessageKey() []byte {
@@ -9025,7 +9147,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9037,7 +9159,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[89]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9050,7 +9172,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{89}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -9107,7 +9229,7 @@ type ConsumerCounts struct {
 
 func (x *ConsumerCounts) Reset() {
 	*x = ConsumerCounts{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9119,7 +9241,7 @@ func (x *ConsumerCounts) String() string {
 func (*ConsumerCounts) ProtoMessage() {}
 
 func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[90]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9132,7 +9254,7 @@ func (x *ConsumerCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsumerCounts.ProtoReflect.Descriptor instead.
 func (*ConsumerCounts) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{90}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ConsumerCounts) GetRecords() uint64 {
@@ -9207,7 +9329,7 @@ type InboxStats struct {
 
 func (x *InboxStats) Reset() {
 	*x = InboxStats{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9219,7 +9341,7 @@ func (x *InboxStats) String() string {
 func (*InboxStats) ProtoMessage() {}
 
 func (x *InboxStats) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[91]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9232,7 +9354,7 @@ func (x *InboxStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxStats.ProtoReflect.Descriptor instead.
 func (*InboxStats) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{91}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *InboxStats) GetRecords() uint64 {
@@ -9331,7 +9453,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9343,7 +9465,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[92]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9356,7 +9478,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{92}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *StatusRequest) GetNodeId() string {
@@ -9383,7 +9505,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9395,7 +9517,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[93]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9408,7 +9530,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{93}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Member) GetId() string {
@@ -9544,7 +9666,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9556,7 +9678,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[94]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9569,7 +9691,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{94}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *StatusResponse) GetNodeId() string {
@@ -9910,7 +10032,7 @@ type Sizing struct {
 
 func (x *Sizing) Reset() {
 	*x = Sizing{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9922,7 +10044,7 @@ func (x *Sizing) String() string {
 func (*Sizing) ProtoMessage() {}
 
 func (x *Sizing) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[95]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9935,7 +10057,7 @@ func (x *Sizing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sizing.ProtoReflect.Descriptor instead.
 func (*Sizing) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{95}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Sizing) GetMemoryLimitBytes() uint64 {
@@ -10031,7 +10153,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10043,7 +10165,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[96]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10056,7 +10178,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{96}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *QuotaUsage) GetName() string {
@@ -10097,7 +10219,7 @@ type BackupAgreement struct {
 
 func (x *BackupAgreement) Reset() {
 	*x = BackupAgreement{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10109,7 +10231,7 @@ func (x *BackupAgreement) String() string {
 func (*BackupAgreement) ProtoMessage() {}
 
 func (x *BackupAgreement) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[97]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10122,7 +10244,7 @@ func (x *BackupAgreement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupAgreement.ProtoReflect.Descriptor instead.
 func (*BackupAgreement) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{97}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *BackupAgreement) GetExpectedLocation() string {
@@ -10196,7 +10318,7 @@ type ContinuousBackup struct {
 
 func (x *ContinuousBackup) Reset() {
 	*x = ContinuousBackup{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10208,7 +10330,7 @@ func (x *ContinuousBackup) String() string {
 func (*ContinuousBackup) ProtoMessage() {}
 
 func (x *ContinuousBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[98]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10221,7 +10343,7 @@ func (x *ContinuousBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContinuousBackup.ProtoReflect.Descriptor instead.
 func (*ContinuousBackup) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{98}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ContinuousBackup) GetLocation() string {
@@ -10345,7 +10467,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10357,7 +10479,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[99]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10370,7 +10492,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{99}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Storage) GetDiskFreeBytes() uint64 {
@@ -10415,7 +10537,7 @@ type Warning struct {
 
 func (x *Warning) Reset() {
 	*x = Warning{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10427,7 +10549,7 @@ func (x *Warning) String() string {
 func (*Warning) ProtoMessage() {}
 
 func (x *Warning) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[100]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10440,7 +10562,7 @@ func (x *Warning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Warning.ProtoReflect.Descriptor instead.
 func (*Warning) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{100}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Warning) GetName() string {
@@ -10468,7 +10590,7 @@ type Times struct {
 
 func (x *Times) Reset() {
 	*x = Times{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10480,7 +10602,7 @@ func (x *Times) String() string {
 func (*Times) ProtoMessage() {}
 
 func (x *Times) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[101]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10493,7 +10615,7 @@ func (x *Times) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Times.ProtoReflect.Descriptor instead.
 func (*Times) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{101}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Times) GetCount() uint64 {
@@ -10521,7 +10643,7 @@ type TimeBound struct {
 
 func (x *TimeBound) Reset() {
 	*x = TimeBound{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10533,7 +10655,7 @@ func (x *TimeBound) String() string {
 func (*TimeBound) ProtoMessage() {}
 
 func (x *TimeBound) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[102]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10546,7 +10668,7 @@ func (x *TimeBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeBound.ProtoReflect.Descriptor instead.
 func (*TimeBound) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{102}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *TimeBound) GetSeconds() float64 {
@@ -10579,7 +10701,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10591,7 +10713,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[103]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10604,7 +10726,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{103}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *AddMemberRequest) GetNodeId() string {
@@ -10644,7 +10766,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10656,7 +10778,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[104]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10669,7 +10791,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{104}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
 }
 
 // PromoteMemberRequest is the request of the PromoteMember RPC.
@@ -10684,7 +10806,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10696,7 +10818,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[105]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10709,7 +10831,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{105}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *PromoteMemberRequest) GetNodeId() string {
@@ -10735,7 +10857,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10747,7 +10869,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[106]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10760,7 +10882,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{106}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
 }
 
 // RemoveMemberRequest is the request of the RemoveMember RPC.
@@ -10775,7 +10897,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10787,7 +10909,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[107]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10800,7 +10922,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{107}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RemoveMemberRequest) GetNodeId() string {
@@ -10826,7 +10948,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10838,7 +10960,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[108]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10851,7 +10973,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{108}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{109}
 }
 
 // SaveSnapshotRequest is the request of the SaveSnapshot RPC.
@@ -10866,7 +10988,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10878,7 +11000,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[109]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10891,7 +11013,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{109}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SaveSnapshotRequest) GetConsistency() Consistency {
@@ -10911,7 +11033,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10923,7 +11045,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[110]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10936,7 +11058,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{110}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -10959,7 +11081,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10971,7 +11093,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[111]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10984,7 +11106,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{111}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListClientsRequest) GetAfterId() uint64 {
@@ -11024,7 +11146,7 @@ type ClientInfo struct {
 
 func (x *ClientInfo) Reset() {
 	*x = ClientInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11036,7 +11158,7 @@ func (x *ClientInfo) String() string {
 func (*ClientInfo) ProtoMessage() {}
 
 func (x *ClientInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[112]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11049,7 +11171,7 @@ func (x *ClientInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientInfo.ProtoReflect.Descriptor instead.
 func (*ClientInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{112}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ClientInfo) GetId() uint64 {
@@ -11133,7 +11255,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11145,7 +11267,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[113]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11158,7 +11280,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{113}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ListClientsResponse) GetClients() []*ClientInfo {
@@ -11184,7 +11306,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11196,7 +11318,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[114]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11209,7 +11331,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{114}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{115}
 }
 
 // SettingInfo describes a replicated setting and its current value.
@@ -11229,7 +11351,7 @@ type SettingInfo struct {
 
 func (x *SettingInfo) Reset() {
 	*x = SettingInfo{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11241,7 +11363,7 @@ func (x *SettingInfo) String() string {
 func (*SettingInfo) ProtoMessage() {}
 
 func (x *SettingInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[115]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11254,7 +11376,7 @@ func (x *SettingInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingInfo.ProtoReflect.Descriptor instead.
 func (*SettingInfo) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{115}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SettingInfo) GetName() string {
@@ -11316,7 +11438,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11328,7 +11450,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[116]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11341,7 +11463,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{116}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *GetSettingsResponse) GetSettings() []*SettingInfo {
@@ -11364,7 +11486,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11376,7 +11498,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[117]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11389,7 +11511,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{117}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *TransferLeaderRequest) GetNodeId() string {
@@ -11416,7 +11538,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11428,7 +11550,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[118]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11441,7 +11563,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{118}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *TransferLeaderResponse) GetLeader() *Leader {
@@ -11491,7 +11613,7 @@ type InboxItem struct {
 
 func (x *InboxItem) Reset() {
 	*x = InboxItem{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11503,7 +11625,7 @@ func (x *InboxItem) String() string {
 func (*InboxItem) ProtoMessage() {}
 
 func (x *InboxItem) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[119]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11516,7 +11638,7 @@ func (x *InboxItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InboxItem.ProtoReflect.Descriptor instead.
 func (*InboxItem) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{119}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *InboxItem) GetType() InboxItem_Type {
@@ -11729,7 +11851,7 @@ type ImportItems struct {
 
 func (x *ImportItems) Reset() {
 	*x = ImportItems{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11741,7 +11863,7 @@ func (x *ImportItems) String() string {
 func (*ImportItems) ProtoMessage() {}
 
 func (x *ImportItems) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[120]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11754,7 +11876,7 @@ func (x *ImportItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportItems.ProtoReflect.Descriptor instead.
 func (*ImportItems) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{120}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ImportItems) GetConsumer() []byte {
@@ -11781,7 +11903,7 @@ type CheckImport struct {
 
 func (x *CheckImport) Reset() {
 	*x = CheckImport{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11793,7 +11915,7 @@ func (x *CheckImport) String() string {
 func (*CheckImport) ProtoMessage() {}
 
 func (x *CheckImport) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[121]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11806,7 +11928,7 @@ func (x *CheckImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckImport.ProtoReflect.Descriptor instead.
 func (*CheckImport) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{121}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *CheckImport) GetItems() []*InboxItem {
@@ -11830,7 +11952,7 @@ type ImportCheck struct {
 
 func (x *ImportCheck) Reset() {
 	*x = ImportCheck{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11842,7 +11964,7 @@ func (x *ImportCheck) String() string {
 func (*ImportCheck) ProtoMessage() {}
 
 func (x *ImportCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[122]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11855,7 +11977,7 @@ func (x *ImportCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportCheck.ProtoReflect.Descriptor instead.
 func (*ImportCheck) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{122}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ImportCheck) GetStatuses() []byte {
@@ -11890,7 +12012,7 @@ type ExportItems struct {
 
 func (x *ExportItems) Reset() {
 	*x = ExportItems{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11902,7 +12024,7 @@ func (x *ExportItems) String() string {
 func (*ExportItems) ProtoMessage() {}
 
 func (x *ExportItems) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[123]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11915,7 +12037,7 @@ func (x *ExportItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportItems.ProtoReflect.Descriptor instead.
 func (*ExportItems) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{123}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ExportItems) GetAfter() *ExportCursor {
@@ -11940,7 +12062,7 @@ type ExportCursor struct {
 
 func (x *ExportCursor) Reset() {
 	*x = ExportCursor{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11952,7 +12074,7 @@ func (x *ExportCursor) String() string {
 func (*ExportCursor) ProtoMessage() {}
 
 func (x *ExportCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[124]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11965,7 +12087,7 @@ func (x *ExportCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCursor.ProtoReflect.Descriptor instead.
 func (*ExportCursor) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{124}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ExportCursor) GetIncarnation() []byte {
@@ -12026,7 +12148,7 @@ type ExportPage struct {
 
 func (x *ExportPage) Reset() {
 	*x = ExportPage{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12038,7 +12160,7 @@ func (x *ExportPage) String() string {
 func (*ExportPage) ProtoMessage() {}
 
 func (x *ExportPage) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[125]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12051,7 +12173,7 @@ func (x *ExportPage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPage.ProtoReflect.Descriptor instead.
 func (*ExportPage) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{125}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ExportPage) GetItems() []*InboxItem {
@@ -12098,7 +12220,7 @@ type ClientRead struct {
 
 func (x *ClientRead) Reset() {
 	*x = ClientRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12110,7 +12232,7 @@ func (x *ClientRead) String() string {
 func (*ClientRead) ProtoMessage() {}
 
 func (x *ClientRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[126]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12123,7 +12245,7 @@ func (x *ClientRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientRead.ProtoReflect.Descriptor instead.
 func (*ClientRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{126}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *ClientRead) GetId() uint64 {
@@ -12175,7 +12297,7 @@ type ClientView struct {
 
 func (x *ClientView) Reset() {
 	*x = ClientView{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12187,7 +12309,7 @@ func (x *ClientView) String() string {
 func (*ClientView) ProtoMessage() {}
 
 func (x *ClientView) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[127]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12200,7 +12322,7 @@ func (x *ClientView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientView.ProtoReflect.Descriptor instead.
 func (*ClientView) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{127}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ClientView) GetState() ClientView_State {
@@ -12268,7 +12390,7 @@ type StoredResponse struct {
 
 func (x *StoredResponse) Reset() {
 	*x = StoredResponse{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12280,7 +12402,7 @@ func (x *StoredResponse) String() string {
 func (*StoredResponse) ProtoMessage() {}
 
 func (x *StoredResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[128]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12293,7 +12415,7 @@ func (x *StoredResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredResponse.ProtoReflect.Descriptor instead.
 func (*StoredResponse) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{128}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *StoredResponse) GetSequence() uint64 {
@@ -12338,7 +12460,7 @@ type VerdictRange struct {
 
 func (x *VerdictRange) Reset() {
 	*x = VerdictRange{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12350,7 +12472,7 @@ func (x *VerdictRange) String() string {
 func (*VerdictRange) ProtoMessage() {}
 
 func (x *VerdictRange) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[129]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12363,7 +12485,7 @@ func (x *VerdictRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerdictRange.ProtoReflect.Descriptor instead.
 func (*VerdictRange) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{129}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *VerdictRange) GetFirst() uint64 {
@@ -12402,7 +12524,7 @@ type LocksRead struct {
 
 func (x *LocksRead) Reset() {
 	*x = LocksRead{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12414,7 +12536,7 @@ func (x *LocksRead) String() string {
 func (*LocksRead) ProtoMessage() {}
 
 func (x *LocksRead) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[130]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12427,7 +12549,7 @@ func (x *LocksRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocksRead.ProtoReflect.Descriptor instead.
 func (*LocksRead) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{130}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *LocksRead) GetPrefix() []byte {
@@ -12470,7 +12592,7 @@ type LockEntry struct {
 
 func (x *LockEntry) Reset() {
 	*x = LockEntry{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12482,7 +12604,7 @@ func (x *LockEntry) String() string {
 func (*LockEntry) ProtoMessage() {}
 
 func (x *LockEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[131]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12495,7 +12617,7 @@ func (x *LockEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockEntry.ProtoReflect.Descriptor instead.
 func (*LockEntry) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{131}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *LockEntry) GetName() []byte {
@@ -12550,7 +12672,7 @@ type SetSettings_Setting struct {
 
 func (x *SetSettings_Setting) Reset() {
 	*x = SetSettings_Setting{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12562,7 +12684,7 @@ func (x *SetSettings_Setting) String() string {
 func (*SetSettings_Setting) ProtoMessage() {}
 
 func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[132]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12575,7 +12697,7 @@ func (x *SetSettings_Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings_Setting.ProtoReflect.Descriptor instead.
 func (*SetSettings_Setting) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{41, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{42, 0}
 }
 
 func (x *SetSettings_Setting) GetName() string {
@@ -12604,7 +12726,7 @@ type ImportCheck_Demand struct {
 
 func (x *ImportCheck_Demand) Reset() {
 	*x = ImportCheck_Demand{}
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[133]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12616,7 +12738,7 @@ func (x *ImportCheck_Demand) String() string {
 func (*ImportCheck_Demand) ProtoMessage() {}
 
 func (x *ImportCheck_Demand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvonce_v1_kvonce_proto_msgTypes[133]
+	mi := &file_kvonce_v1_kvonce_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12629,7 +12751,7 @@ func (x *ImportCheck_Demand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportCheck_Demand.ProtoReflect.Descriptor instead.
 func (*ImportCheck_Demand) Descriptor() ([]byte, []int) {
-	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{122, 0}
+	return file_kvonce_v1_kvonce_proto_rawDescGZIP(), []int{123, 0}
 }
 
 func (x *ImportCheck_Demand) GetQuota() string {
@@ -12819,7 +12941,11 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x06suffix\x18\x02 \x01(\fR\x06suffix\"2\n" +
 	"\aRefresh\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x15\n" +
-	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\"\x17\n" +
+	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\"N\n" +
+	"\aPutNext\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x12\x15\n" +
+	"\x06ttl_ms\x18\x03 \x01(\x04R\x05ttlMs\"\x17\n" +
 	"\x03Get\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\"M\n" +
 	"\bJoinLock\x12\x12\n" +
@@ -12862,7 +12988,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x03Txn\x12.\n" +
 	"\bcompares\x18\x01 \x03(\v2\x12.kvonce.v1.CompareR\bcompares\x12(\n" +
 	"\bthen_ops\x18\x02 \x03(\v2\r.kvonce.v1.OpR\athenOps\x12(\n" +
-	"\belse_ops\x18\x03 \x03(\v2\r.kvonce.v1.OpR\aelseOps\"\x9e\x05\n" +
+	"\belse_ops\x18\x03 \x03(\v2\r.kvonce.v1.OpR\aelseOps\"\xcf\x05\n" +
 	"\x02Op\x12\"\n" +
 	"\x03put\x18\x01 \x01(\v2\x0e.kvonce.v1.PutH\x00R\x03put\x12+\n" +
 	"\x06delete\x18\x02 \x01(\v2\x11.kvonce.v1.DeleteH\x00R\x06delete\x12;\n" +
@@ -12879,8 +13005,9 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"check_lock\x18\v \x01(\v2\x14.kvonce.v1.CheckLockH\x00R\tcheckLock\x122\n" +
 	"\fput_keep_ttl\x18\f \x01(\v2\x0e.kvonce.v1.PutH\x00R\n" +
 	"putKeepTtl\x12.\n" +
-	"\arefresh\x18\r \x01(\v2\x12.kvonce.v1.RefreshH\x00R\arefreshB\x06\n" +
-	"\x04kind\"\xed\x02\n" +
+	"\arefresh\x18\r \x01(\v2\x12.kvonce.v1.RefreshH\x00R\arefresh\x12/\n" +
+	"\bput_next\x18\x0e \x01(\v2\x12.kvonce.v1.PutNextH\x00R\aputNextB\x06\n" +
+	"\x04kind\"\x96\x03\n" +
 	"\aCompare\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x127\n" +
 	"\brelation\x18\x02 \x01(\x0e2\x1b.kvonce.v1.Compare.RelationR\brelation\x12\x16\n" +
@@ -12889,13 +13016,15 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\fmod_revision\x18\x05 \x01(\x04H\x00R\vmodRevision\x12)\n" +
 	"\x0fcreate_revision\x18\x06 \x01(\x04H\x00R\x0ecreateRevision\x12\x18\n" +
 	"\x06exists\x18\a \x01(\bH\x00R\x06exists\x12\x18\n" +
-	"\x06number\x18\b \x01(\x03H\x00R\x06number\"U\n" +
+	"\x06number\x18\b \x01(\x03H\x00R\x06number\"~\n" +
 	"\bRelation\x12\x18\n" +
 	"\x14RELATION_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05EQUAL\x10\x01\x12\r\n" +
 	"\tNOT_EQUAL\x10\x02\x12\b\n" +
 	"\x04LESS\x10\x03\x12\v\n" +
-	"\aGREATER\x10\x04B\b\n" +
+	"\aGREATER\x10\x04\x12\x11\n" +
+	"\rLESS_OR_EQUAL\x10\x05\x12\x14\n" +
+	"\x10GREATER_OR_EQUAL\x10\x06B\b\n" +
 	"\x06target\"~\n" +
 	"\vSetSettings\x12:\n" +
 	"\bsettings\x18\x01 \x03(\v2\x1e.kvonce.v1.SetSettings.SettingR\bsettings\x1a3\n" +
@@ -12925,7 +13054,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\fR\x03end\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\x04R\x05limit\x12\x1b\n" +
-	"\tkeys_only\x18\x04 \x01(\bR\bkeysOnly\"\xa3\x05\n" +
+	"\tkeys_only\x18\x04 \x01(\bR\bkeysOnly\"\xb5\x05\n" +
 	"\bResponse\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12#\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x0f.kvonce.v1.CodeR\x04code\x12,\n" +
@@ -12942,14 +13071,15 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05limit\x18\f \x01(\x04R\x05limit\x12\x16\n" +
 	"\x06paused\x18\r \x01(\bR\x06paused\x12\x12\n" +
 	"\x04user\x18\x0e \x01(\tR\x04user\x12\x14\n" +
-	"\x05quota\x18\x10 \x01(\tR\x05quota\x124\n" +
+	"\x05quota\x18\x10 \x01(\tR\x05quota\x12\x10\n" +
+	"\x03key\x18\x11 \x01(\fR\x03key\x124\n" +
 	"\acommand\x18\x14 \x01(\v2\x18.kvonce.v1.CommandResultH\x00R\acommand\x127\n" +
 	"\n" +
 	"registered\x18\x15 \x01(\v2\x15.kvonce.v1.RegisteredH\x00R\n" +
 	"registered\x12+\n" +
 	"\x04read\x18\x16 \x01(\v2\x15.kvonce.v1.ReadResultH\x00R\x04read\x12.\n" +
 	"\x05batch\x18\x0f \x03(\v2\x18.kvonce.v1.BatchResponseR\x05batchB\b\n" +
-	"\x06result\"\xf4\x01\n" +
+	"\x06result\"\x86\x02\n" +
 	"\rBatchResponse\x12#\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x0f.kvonce.v1.CodeR\x04code\x12,\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x12.kvonce.v1.OutcomeR\aoutcome\x12\x18\n" +
@@ -12957,19 +13087,21 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05limit\x18\x04 \x01(\x04R\x05limit\x12\x16\n" +
 	"\x06paused\x18\x05 \x01(\bR\x06paused\x122\n" +
 	"\acommand\x18\x06 \x01(\v2\x18.kvonce.v1.CommandResultR\acommand\x12\x14\n" +
-	"\x05quota\x18\a \x01(\tR\x05quota\"\x9e\x01\n" +
+	"\x05quota\x18\a \x01(\tR\x05quota\x12\x10\n" +
+	"\x03key\x18\b \x01(\fR\x03key\"\x9e\x01\n" +
 	"\rCommandResult\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1c\n" +
 	"\tsucceeded\x18\x02 \x01(\bR\tsucceeded\x12%\n" +
 	"\x03ops\x18\x03 \x03(\v2\x13.kvonce.v1.OpResultR\x03ops\x12,\n" +
-	"\x05inbox\x18\x04 \x01(\v2\x16.kvonce.v1.InboxResultR\x05inbox\"\xc0\x01\n" +
+	"\x05inbox\x18\x04 \x01(\v2\x16.kvonce.v1.InboxResultR\x05inbox\"\xd2\x01\n" +
 	"\bOpResult\x12\x18\n" +
 	"\adeleted\x18\x01 \x01(\x04R\adeleted\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x03R\x06number\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x04R\x06length\x12/\n" +
 	"\bprevious\x18\x04 \x01(\v2\x13.kvonce.v1.KeyValueR\bprevious\x12%\n" +
 	"\x03kvs\x18\x05 \x03(\v2\x13.kvonce.v1.KeyValueR\x03kvs\x12\x12\n" +
-	"\x04more\x18\x06 \x01(\bR\x04more\"\xcd\x01\n" +
+	"\x04more\x18\x06 \x01(\bR\x04more\x12\x10\n" +
+	"\x03key\x18\a \x01(\fR\x03key\"\xcd\x01\n" +
 	"\bKeyValue\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12'\n" +
@@ -13656,7 +13788,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\aAPPLIED\x10\x01\x12\x0f\n" +
 	"\vNOT_APPLIED\x10\x02\x12\v\n" +
 	"\aREFUSED\x10\x03\x12\v\n" +
-	"\aUNKNOWN\x10\x04*\xcf\b\n" +
+	"\aUNKNOWN\x10\x04*\xe5\b\n" +
 	"\x04Code\x12\x14\n" +
 	"\x10CODE_UNSPECIFIED\x10\x00\x12\x06\n" +
 	"\x02OK\x10\x01\x12\x0e\n" +
@@ -13720,7 +13852,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\tKEY_TAKEN\x10a\x12\x13\n" +
 	"\x0fVERSION_CHANGED\x10b\x12\v\n" +
 	"\aNOT_RUN\x10c\x12\r\n" +
-	"\tNOT_FOUND\x10d2\xc1\x01\n" +
+	"\tNOT_FOUND\x10d\x12\x14\n" +
+	"\x10LATER_KEY_EXISTS\x10e2\xc1\x01\n" +
 	"\x02KV\x12D\n" +
 	"\aSession\x12\x19.kvonce.v1.SessionRequest\x1a\x1a.kvonce.v1.SessionResponse(\x010\x01\x127\n" +
 	"\x04Call\x12\x16.kvonce.v1.CallRequest\x1a\x17.kvonce.v1.CallResponse\x12<\n" +
@@ -13748,7 +13881,7 @@ func file_kvonce_v1_kvonce_proto_rawDescGZIP() []byte {
 }
 
 var file_kvonce_v1_kvonce_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
+var file_kvonce_v1_kvonce_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(Consistency)(0),               // 0: kvonce.v1.Consistency
 	(Outcome)(0),                   // 1: kvonce.v1.Outcome
@@ -13797,128 +13930,129 @@ var file_kvonce_v1_kvonce_proto_goTypes = []any{
 	(*IncrementWithMin)(nil),       // 44: kvonce.v1.IncrementWithMin
 	(*Append)(nil),                 // 45: kvonce.v1.Append
 	(*Refresh)(nil),                // 46: kvonce.v1.Refresh
-	(*Get)(nil),                    // 47: kvonce.v1.Get
-	(*JoinLock)(nil),               // 48: kvonce.v1.JoinLock
-	(*CheckLock)(nil),              // 49: kvonce.v1.CheckLock
-	(*WatchRequest)(nil),           // 50: kvonce.v1.WatchRequest
-	(*WatchResponse)(nil),          // 51: kvonce.v1.WatchResponse
-	(*Event)(nil),                  // 52: kvonce.v1.Event
-	(*Txn)(nil),                    // 53: kvonce.v1.Txn
-	(*Op)(nil),                     // 54: kvonce.v1.Op
-	(*Compare)(nil),                // 55: kvonce.v1.Compare
-	(*SetSettings)(nil),            // 56: kvonce.v1.SetSettings
-	(*Read)(nil),                   // 57: kvonce.v1.Read
-	(*AccessRead)(nil),             // 58: kvonce.v1.AccessRead
-	(*Access)(nil),                 // 59: kvonce.v1.Access
-	(*Range)(nil),                  // 60: kvonce.v1.Range
-	(*Response)(nil),               // 61: kvonce.v1.Response
-	(*BatchResponse)(nil),          // 62: kvonce.v1.BatchResponse
-	(*CommandResult)(nil),          // 63: kvonce.v1.CommandResult
-	(*OpResult)(nil),               // 64: kvonce.v1.OpResult
-	(*KeyValue)(nil),               // 65: kvonce.v1.KeyValue
-	(*Registered)(nil),             // 66: kvonce.v1.Registered
-	(*ReadResult)(nil),             // 67: kvonce.v1.ReadResult
-	(*InboxCall)(nil),              // 68: kvonce.v1.InboxCall
-	(*ProcessBatch)(nil),           // 69: kvonce.v1.ProcessBatch
-	(*BatchMessage)(nil),           // 70: kvonce.v1.BatchMessage
-	(*Delivery)(nil),               // 71: kvonce.v1.Delivery
-	(*Process)(nil),                // 72: kvonce.v1.Process
-	(*Begin)(nil),                  // 73: kvonce.v1.Begin
-	(*Extend)(nil),                 // 74: kvonce.v1.Extend
-	(*Complete)(nil),               // 75: kvonce.v1.Complete
-	(*Abandon)(nil),                // 76: kvonce.v1.Abandon
-	(*Release)(nil),                // 77: kvonce.v1.Release
-	(*Resolve)(nil),                // 78: kvonce.v1.Resolve
-	(*Spans)(nil),                  // 79: kvonce.v1.Spans
-	(*SetConsumer)(nil),            // 80: kvonce.v1.SetConsumer
-	(*Redrive)(nil),                // 81: kvonce.v1.Redrive
-	(*Discard)(nil),                // 82: kvonce.v1.Discard
-	(*Attach)(nil),                 // 83: kvonce.v1.Attach
-	(*Retry)(nil),                  // 84: kvonce.v1.Retry
-	(*Pause)(nil),                  // 85: kvonce.v1.Pause
-	(*Resume)(nil),                 // 86: kvonce.v1.Resume
-	(*Stop)(nil),                   // 87: kvonce.v1.Stop
-	(*Unstop)(nil),                 // 88: kvonce.v1.Unstop
-	(*RetryCorrected)(nil),         // 89: kvonce.v1.RetryCorrected
-	(*IfVersion)(nil),              // 90: kvonce.v1.IfVersion
-	(*InboxResult)(nil),            // 91: kvonce.v1.InboxResult
-	(*InboxRead)(nil),              // 92: kvonce.v1.InboxRead
-	(*GetMessage)(nil),             // 93: kvonce.v1.GetMessage
-	(*ListMessages)(nil),           // 94: kvonce.v1.ListMessages
-	(*ListDeadLetters)(nil),        // 95: kvonce.v1.ListDeadLetters
-	(*InboxFilter)(nil),            // 96: kvonce.v1.InboxFilter
-	(*InboxCursor)(nil),            // 97: kvonce.v1.InboxCursor
-	(*ListStopped)(nil),            // 98: kvonce.v1.ListStopped
-	(*ListConsumers)(nil),          // 99: kvonce.v1.ListConsumers
-	(*GetInboxStats)(nil),          // 100: kvonce.v1.GetInboxStats
-	(*InboxView)(nil),              // 101: kvonce.v1.InboxView
-	(*MessageRecord)(nil),          // 102: kvonce.v1.MessageRecord
-	(*DeadLetter)(nil),             // 103: kvonce.v1.DeadLetter
-	(*Consumer)(nil),               // 104: kvonce.v1.Consumer
-	(*ConsumerCounts)(nil),         // 105: kvonce.v1.ConsumerCounts
-	(*InboxStats)(nil),             // 106: kvonce.v1.InboxStats
-	(*StatusRequest)(nil),          // 107: kvonce.v1.StatusRequest
-	(*Member)(nil),                 // 108: kvonce.v1.Member
-	(*StatusResponse)(nil),         // 109: kvonce.v1.StatusResponse
-	(*Sizing)(nil),                 // 110: kvonce.v1.Sizing
-	(*QuotaUsage)(nil),             // 111: kvonce.v1.QuotaUsage
-	(*BackupAgreement)(nil),        // 112: kvonce.v1.BackupAgreement
-	(*ContinuousBackup)(nil),       // 113: kvonce.v1.ContinuousBackup
-	(*Storage)(nil),                // 114: kvonce.v1.Storage
-	(*Warning)(nil),                // 115: kvonce.v1.Warning
-	(*Times)(nil),                  // 116: kvonce.v1.Times
-	(*TimeBound)(nil),              // 117: kvonce.v1.TimeBound
-	(*AddMemberRequest)(nil),       // 118: kvonce.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),      // 119: kvonce.v1.AddMemberResponse
-	(*PromoteMemberRequest)(nil),   // 120: kvonce.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),  // 121: kvonce.v1.PromoteMemberResponse
-	(*RemoveMemberRequest)(nil),    // 122: kvonce.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),   // 123: kvonce.v1.RemoveMemberResponse
-	(*SaveSnapshotRequest)(nil),    // 124: kvonce.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),   // 125: kvonce.v1.SaveSnapshotResponse
-	(*ListClientsRequest)(nil),     // 126: kvonce.v1.ListClientsRequest
-	(*ClientInfo)(nil),             // 127: kvonce.v1.ClientInfo
-	(*ListClientsResponse)(nil),    // 128: kvonce.v1.ListClientsResponse
-	(*GetSettingsRequest)(nil),     // 129: kvonce.v1.GetSettingsRequest
-	(*SettingInfo)(nil),            // 130: kvonce.v1.SettingInfo
-	(*GetSettingsResponse)(nil),    // 131: kvonce.v1.GetSettingsResponse
-	(*TransferLeaderRequest)(nil),  // 132: kvonce.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 133: kvonce.v1.TransferLeaderResponse
-	(*InboxItem)(nil),              // 134: kvonce.v1.InboxItem
-	(*ImportItems)(nil),            // 135: kvonce.v1.ImportItems
-	(*CheckImport)(nil),            // 136: kvonce.v1.CheckImport
-	(*ImportCheck)(nil),            // 137: kvonce.v1.ImportCheck
-	(*ExportItems)(nil),            // 138: kvonce.v1.ExportItems
-	(*ExportCursor)(nil),           // 139: kvonce.v1.ExportCursor
-	(*ExportPage)(nil),             // 140: kvonce.v1.ExportPage
-	(*ClientRead)(nil),             // 141: kvonce.v1.ClientRead
-	(*ClientView)(nil),             // 142: kvonce.v1.ClientView
-	(*StoredResponse)(nil),         // 143: kvonce.v1.StoredResponse
-	(*VerdictRange)(nil),           // 144: kvonce.v1.VerdictRange
-	(*LocksRead)(nil),              // 145: kvonce.v1.LocksRead
-	(*LockEntry)(nil),              // 146: kvonce.v1.LockEntry
-	(*SetSettings_Setting)(nil),    // 147: kvonce.v1.SetSettings.Setting
-	(*ImportCheck_Demand)(nil),     // 148: kvonce.v1.ImportCheck.Demand
+	(*PutNext)(nil),                // 47: kvonce.v1.PutNext
+	(*Get)(nil),                    // 48: kvonce.v1.Get
+	(*JoinLock)(nil),               // 49: kvonce.v1.JoinLock
+	(*CheckLock)(nil),              // 50: kvonce.v1.CheckLock
+	(*WatchRequest)(nil),           // 51: kvonce.v1.WatchRequest
+	(*WatchResponse)(nil),          // 52: kvonce.v1.WatchResponse
+	(*Event)(nil),                  // 53: kvonce.v1.Event
+	(*Txn)(nil),                    // 54: kvonce.v1.Txn
+	(*Op)(nil),                     // 55: kvonce.v1.Op
+	(*Compare)(nil),                // 56: kvonce.v1.Compare
+	(*SetSettings)(nil),            // 57: kvonce.v1.SetSettings
+	(*Read)(nil),                   // 58: kvonce.v1.Read
+	(*AccessRead)(nil),             // 59: kvonce.v1.AccessRead
+	(*Access)(nil),                 // 60: kvonce.v1.Access
+	(*Range)(nil),                  // 61: kvonce.v1.Range
+	(*Response)(nil),               // 62: kvonce.v1.Response
+	(*BatchResponse)(nil),          // 63: kvonce.v1.BatchResponse
+	(*CommandResult)(nil),          // 64: kvonce.v1.CommandResult
+	(*OpResult)(nil),               // 65: kvonce.v1.OpResult
+	(*KeyValue)(nil),               // 66: kvonce.v1.KeyValue
+	(*Registered)(nil),             // 67: kvonce.v1.Registered
+	(*ReadResult)(nil),             // 68: kvonce.v1.ReadResult
+	(*InboxCall)(nil),              // 69: kvonce.v1.InboxCall
+	(*ProcessBatch)(nil),           // 70: kvonce.v1.ProcessBatch
+	(*BatchMessage)(nil),           // 71: kvonce.v1.BatchMessage
+	(*Delivery)(nil),               // 72: kvonce.v1.Delivery
+	(*Process)(nil),                // 73: kvonce.v1.Process
+	(*Begin)(nil),                  // 74: kvonce.v1.Begin
+	(*Extend)(nil),                 // 75: kvonce.v1.Extend
+	(*Complete)(nil),               // 76: kvonce.v1.Complete
+	(*Abandon)(nil),                // 77: kvonce.v1.Abandon
+	(*Release)(nil),                // 78: kvonce.v1.Release
+	(*Resolve)(nil),                // 79: kvonce.v1.Resolve
+	(*Spans)(nil),                  // 80: kvonce.v1.Spans
+	(*SetConsumer)(nil),            // 81: kvonce.v1.SetConsumer
+	(*Redrive)(nil),                // 82: kvonce.v1.Redrive
+	(*Discard)(nil),                // 83: kvonce.v1.Discard
+	(*Attach)(nil),                 // 84: kvonce.v1.Attach
+	(*Retry)(nil),                  // 85: kvonce.v1.Retry
+	(*Pause)(nil),                  // 86: kvonce.v1.Pause
+	(*Resume)(nil),                 // 87: kvonce.v1.Resume
+	(*Stop)(nil),                   // 88: kvonce.v1.Stop
+	(*Unstop)(nil),                 // 89: kvonce.v1.Unstop
+	(*RetryCorrected)(nil),         // 90: kvonce.v1.RetryCorrected
+	(*IfVersion)(nil),              // 91: kvonce.v1.IfVersion
+	(*InboxResult)(nil),            // 92: kvonce.v1.InboxResult
+	(*InboxRead)(nil),              // 93: kvonce.v1.InboxRead
+	(*GetMessage)(nil),             // 94: kvonce.v1.GetMessage
+	(*ListMessages)(nil),           // 95: kvonce.v1.ListMessages
+	(*ListDeadLetters)(nil),        // 96: kvonce.v1.ListDeadLetters
+	(*InboxFilter)(nil),            // 97: kvonce.v1.InboxFilter
+	(*InboxCursor)(nil),            // 98: kvonce.v1.InboxCursor
+	(*ListStopped)(nil),            // 99: kvonce.v1.ListStopped
+	(*ListConsumers)(nil),          // 100: kvonce.v1.ListConsumers
+	(*GetInboxStats)(nil),          // 101: kvonce.v1.GetInboxStats
+	(*InboxView)(nil),              // 102: kvonce.v1.InboxView
+	(*MessageRecord)(nil),          // 103: kvonce.v1.MessageRecord
+	(*DeadLetter)(nil),             // 104: kvonce.v1.DeadLetter
+	(*Consumer)(nil),               // 105: kvonce.v1.Consumer
+	(*ConsumerCounts)(nil),         // 106: kvonce.v1.ConsumerCounts
+	(*InboxStats)(nil),             // 107: kvonce.v1.InboxStats
+	(*StatusRequest)(nil),          // 108: kvonce.v1.StatusRequest
+	(*Member)(nil),                 // 109: kvonce.v1.Member
+	(*StatusResponse)(nil),         // 110: kvonce.v1.StatusResponse
+	(*Sizing)(nil),                 // 111: kvonce.v1.Sizing
+	(*QuotaUsage)(nil),             // 112: kvonce.v1.QuotaUsage
+	(*BackupAgreement)(nil),        // 113: kvonce.v1.BackupAgreement
+	(*ContinuousBackup)(nil),       // 114: kvonce.v1.ContinuousBackup
+	(*Storage)(nil),                // 115: kvonce.v1.Storage
+	(*Warning)(nil),                // 116: kvonce.v1.Warning
+	(*Times)(nil),                  // 117: kvonce.v1.Times
+	(*TimeBound)(nil),              // 118: kvonce.v1.TimeBound
+	(*AddMemberRequest)(nil),       // 119: kvonce.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),      // 120: kvonce.v1.AddMemberResponse
+	(*PromoteMemberRequest)(nil),   // 121: kvonce.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),  // 122: kvonce.v1.PromoteMemberResponse
+	(*RemoveMemberRequest)(nil),    // 123: kvonce.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),   // 124: kvonce.v1.RemoveMemberResponse
+	(*SaveSnapshotRequest)(nil),    // 125: kvonce.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),   // 126: kvonce.v1.SaveSnapshotResponse
+	(*ListClientsRequest)(nil),     // 127: kvonce.v1.ListClientsRequest
+	(*ClientInfo)(nil),             // 128: kvonce.v1.ClientInfo
+	(*ListClientsResponse)(nil),    // 129: kvonce.v1.ListClientsResponse
+	(*GetSettingsRequest)(nil),     // 130: kvonce.v1.GetSettingsRequest
+	(*SettingInfo)(nil),            // 131: kvonce.v1.SettingInfo
+	(*GetSettingsResponse)(nil),    // 132: kvonce.v1.GetSettingsResponse
+	(*TransferLeaderRequest)(nil),  // 133: kvonce.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 134: kvonce.v1.TransferLeaderResponse
+	(*InboxItem)(nil),              // 135: kvonce.v1.InboxItem
+	(*ImportItems)(nil),            // 136: kvonce.v1.ImportItems
+	(*CheckImport)(nil),            // 137: kvonce.v1.CheckImport
+	(*ImportCheck)(nil),            // 138: kvonce.v1.ImportCheck
+	(*ExportItems)(nil),            // 139: kvonce.v1.ExportItems
+	(*ExportCursor)(nil),           // 140: kvonce.v1.ExportCursor
+	(*ExportPage)(nil),             // 141: kvonce.v1.ExportPage
+	(*ClientRead)(nil),             // 142: kvonce.v1.ClientRead
+	(*ClientView)(nil),             // 143: kvonce.v1.ClientView
+	(*StoredResponse)(nil),         // 144: kvonce.v1.StoredResponse
+	(*VerdictRange)(nil),           // 145: kvonce.v1.VerdictRange
+	(*LocksRead)(nil),              // 146: kvonce.v1.LocksRead
+	(*LockEntry)(nil),              // 147: kvonce.v1.LockEntry
+	(*SetSettings_Setting)(nil),    // 148: kvonce.v1.SetSettings.Setting
+	(*ImportCheck_Demand)(nil),     // 149: kvonce.v1.ImportCheck.Demand
 }
 var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	17,  // 0: kvonce.v1.SessionRequest.hello:type_name -> kvonce.v1.Hello
 	23,  // 1: kvonce.v1.SessionRequest.requests:type_name -> kvonce.v1.Request
 	18,  // 2: kvonce.v1.SessionResponse.welcome:type_name -> kvonce.v1.Welcome
-	61,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
+	62,  // 3: kvonce.v1.SessionResponse.responses:type_name -> kvonce.v1.Response
 	2,   // 4: kvonce.v1.Welcome.code:type_name -> kvonce.v1.Code
 	22,  // 5: kvonce.v1.Welcome.leader:type_name -> kvonce.v1.Leader
 	19,  // 6: kvonce.v1.Welcome.succession:type_name -> kvonce.v1.Succession
 	17,  // 7: kvonce.v1.CallRequest.hello:type_name -> kvonce.v1.Hello
 	23,  // 8: kvonce.v1.CallRequest.request:type_name -> kvonce.v1.Request
 	18,  // 9: kvonce.v1.CallResponse.welcome:type_name -> kvonce.v1.Welcome
-	61,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
+	62,  // 10: kvonce.v1.CallResponse.response:type_name -> kvonce.v1.Response
 	26,  // 11: kvonce.v1.Request.write:type_name -> kvonce.v1.Write
 	27,  // 12: kvonce.v1.Request.cancel:type_name -> kvonce.v1.Cancel
 	28,  // 13: kvonce.v1.Request.touch:type_name -> kvonce.v1.Touch
 	29,  // 14: kvonce.v1.Request.register:type_name -> kvonce.v1.Register
 	30,  // 15: kvonce.v1.Request.close:type_name -> kvonce.v1.Close
 	31,  // 16: kvonce.v1.Request.unregistered:type_name -> kvonce.v1.Command
-	57,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
+	58,  // 17: kvonce.v1.Request.read:type_name -> kvonce.v1.Read
 	24,  // 18: kvonce.v1.Progress.received:type_name -> kvonce.v1.SequenceRange
 	25,  // 19: kvonce.v1.Write.progress:type_name -> kvonce.v1.Progress
 	31,  // 20: kvonce.v1.Write.command:type_name -> kvonce.v1.Command
@@ -13930,16 +14064,16 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	42,  // 26: kvonce.v1.Command.delete_range:type_name -> kvonce.v1.DeleteRange
 	43,  // 27: kvonce.v1.Command.increment:type_name -> kvonce.v1.Increment
 	45,  // 28: kvonce.v1.Command.append:type_name -> kvonce.v1.Append
-	53,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
-	56,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
-	68,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
+	54,  // 29: kvonce.v1.Command.txn:type_name -> kvonce.v1.Txn
+	57,  // 30: kvonce.v1.Command.set_settings:type_name -> kvonce.v1.SetSettings
+	69,  // 31: kvonce.v1.Command.inbox:type_name -> kvonce.v1.InboxCall
 	44,  // 32: kvonce.v1.Command.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
 	34,  // 33: kvonce.v1.Command.change_access:type_name -> kvonce.v1.ChangeAccess
 	40,  // 34: kvonce.v1.Command.put_ephemeral:type_name -> kvonce.v1.Put
 	32,  // 35: kvonce.v1.Command.expire_clients:type_name -> kvonce.v1.ExpireClients
 	33,  // 36: kvonce.v1.Command.reset_clock_mark:type_name -> kvonce.v1.ResetClockMark
-	69,  // 37: kvonce.v1.Command.process_batch:type_name -> kvonce.v1.ProcessBatch
-	135, // 38: kvonce.v1.Command.import_items:type_name -> kvonce.v1.ImportItems
+	70,  // 37: kvonce.v1.Command.process_batch:type_name -> kvonce.v1.ProcessBatch
+	136, // 38: kvonce.v1.Command.import_items:type_name -> kvonce.v1.ImportItems
 	35,  // 39: kvonce.v1.ChangeAccess.changes:type_name -> kvonce.v1.AccessChange
 	36,  // 40: kvonce.v1.AccessChange.set_role:type_name -> kvonce.v1.Role
 	38,  // 41: kvonce.v1.AccessChange.set_user:type_name -> kvonce.v1.User
@@ -13950,176 +14084,177 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	17,  // 46: kvonce.v1.WatchRequest.hello:type_name -> kvonce.v1.Hello
 	5,   // 47: kvonce.v1.WatchRequest.mode:type_name -> kvonce.v1.WatchRequest.Mode
 	18,  // 48: kvonce.v1.WatchResponse.welcome:type_name -> kvonce.v1.Welcome
-	52,  // 49: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
-	61,  // 50: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
+	53,  // 49: kvonce.v1.WatchResponse.events:type_name -> kvonce.v1.Event
+	62,  // 50: kvonce.v1.WatchResponse.error:type_name -> kvonce.v1.Response
 	6,   // 51: kvonce.v1.Event.type:type_name -> kvonce.v1.Event.Type
-	65,  // 52: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
-	55,  // 53: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
-	54,  // 54: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
-	54,  // 55: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
+	66,  // 52: kvonce.v1.Event.kv:type_name -> kvonce.v1.KeyValue
+	56,  // 53: kvonce.v1.Txn.compares:type_name -> kvonce.v1.Compare
+	55,  // 54: kvonce.v1.Txn.then_ops:type_name -> kvonce.v1.Op
+	55,  // 55: kvonce.v1.Txn.else_ops:type_name -> kvonce.v1.Op
 	40,  // 56: kvonce.v1.Op.put:type_name -> kvonce.v1.Put
 	41,  // 57: kvonce.v1.Op.delete:type_name -> kvonce.v1.Delete
 	42,  // 58: kvonce.v1.Op.delete_range:type_name -> kvonce.v1.DeleteRange
 	43,  // 59: kvonce.v1.Op.increment:type_name -> kvonce.v1.Increment
 	45,  // 60: kvonce.v1.Op.append:type_name -> kvonce.v1.Append
-	47,  // 61: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
-	60,  // 62: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
+	48,  // 61: kvonce.v1.Op.get:type_name -> kvonce.v1.Get
+	61,  // 62: kvonce.v1.Op.range:type_name -> kvonce.v1.Range
 	44,  // 63: kvonce.v1.Op.increment_with_min:type_name -> kvonce.v1.IncrementWithMin
 	40,  // 64: kvonce.v1.Op.put_ephemeral:type_name -> kvonce.v1.Put
-	48,  // 65: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
-	49,  // 66: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
+	49,  // 65: kvonce.v1.Op.join_lock:type_name -> kvonce.v1.JoinLock
+	50,  // 66: kvonce.v1.Op.check_lock:type_name -> kvonce.v1.CheckLock
 	40,  // 67: kvonce.v1.Op.put_keep_ttl:type_name -> kvonce.v1.Put
 	46,  // 68: kvonce.v1.Op.refresh:type_name -> kvonce.v1.Refresh
-	7,   // 69: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
-	147, // 70: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
-	0,   // 71: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
-	47,  // 72: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
-	60,  // 73: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
-	92,  // 74: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
-	58,  // 75: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
-	141, // 76: kvonce.v1.Read.client:type_name -> kvonce.v1.ClientRead
-	145, // 77: kvonce.v1.Read.locks:type_name -> kvonce.v1.LocksRead
-	60,  // 78: kvonce.v1.Read.reverse_range:type_name -> kvonce.v1.Range
-	36,  // 79: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
-	38,  // 80: kvonce.v1.Access.users:type_name -> kvonce.v1.User
-	39,  // 81: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
-	2,   // 82: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
-	1,   // 83: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
-	22,  // 84: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
-	63,  // 85: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
-	66,  // 86: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
-	67,  // 87: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
-	62,  // 88: kvonce.v1.Response.batch:type_name -> kvonce.v1.BatchResponse
-	2,   // 89: kvonce.v1.BatchResponse.code:type_name -> kvonce.v1.Code
-	1,   // 90: kvonce.v1.BatchResponse.outcome:type_name -> kvonce.v1.Outcome
-	63,  // 91: kvonce.v1.BatchResponse.command:type_name -> kvonce.v1.CommandResult
-	64,  // 92: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
-	91,  // 93: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
-	65,  // 94: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
-	65,  // 95: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
-	65,  // 96: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
-	101, // 97: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
-	59,  // 98: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
-	142, // 99: kvonce.v1.ReadResult.client:type_name -> kvonce.v1.ClientView
-	146, // 100: kvonce.v1.ReadResult.locks:type_name -> kvonce.v1.LockEntry
-	72,  // 101: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
-	73,  // 102: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
-	74,  // 103: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
-	75,  // 104: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
-	76,  // 105: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
-	78,  // 106: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
-	80,  // 107: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
-	81,  // 108: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
-	82,  // 109: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
-	83,  // 110: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
-	77,  // 111: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
-	84,  // 112: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
-	85,  // 113: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
-	86,  // 114: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
-	87,  // 115: kvonce.v1.InboxCall.stop:type_name -> kvonce.v1.Stop
-	88,  // 116: kvonce.v1.InboxCall.unstop:type_name -> kvonce.v1.Unstop
-	89,  // 117: kvonce.v1.InboxCall.retry_corrected:type_name -> kvonce.v1.RetryCorrected
-	90,  // 118: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
-	70,  // 119: kvonce.v1.ProcessBatch.messages:type_name -> kvonce.v1.BatchMessage
-	72,  // 120: kvonce.v1.BatchMessage.process:type_name -> kvonce.v1.Process
-	71,  // 121: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
-	53,  // 122: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
-	71,  // 123: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
-	53,  // 124: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
-	8,   // 125: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
-	79,  // 126: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
-	78,  // 127: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
-	81,  // 128: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
-	82,  // 129: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
-	84,  // 130: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
-	87,  // 131: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
-	88,  // 132: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
-	89,  // 133: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
-	9,   // 134: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
-	93,  // 135: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
-	94,  // 136: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
-	95,  // 137: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
-	99,  // 138: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
-	100, // 139: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
-	98,  // 140: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
-	138, // 141: kvonce.v1.InboxRead.export:type_name -> kvonce.v1.ExportItems
-	136, // 142: kvonce.v1.InboxRead.check_import:type_name -> kvonce.v1.CheckImport
-	10,  // 143: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
-	96,  // 144: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
-	96,  // 145: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
-	11,  // 146: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	102, // 147: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
-	103, // 148: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
-	104, // 149: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
-	106, // 150: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
-	102, // 151: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
-	97,  // 152: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
-	140, // 153: kvonce.v1.InboxView.export:type_name -> kvonce.v1.ExportPage
-	137, // 154: kvonce.v1.InboxView.import_check:type_name -> kvonce.v1.ImportCheck
-	10,  // 155: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 156: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	79,  // 157: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
-	105, // 158: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
-	22,  // 159: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
-	108, // 160: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	116, // 161: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	115, // 162: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	114, // 163: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	113, // 164: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
-	112, // 165: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
-	110, // 166: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
-	111, // 167: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
-	117, // 168: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 169: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	127, // 170: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	130, // 171: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	22,  // 172: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 173: kvonce.v1.InboxItem.type:type_name -> kvonce.v1.InboxItem.Type
-	10,  // 174: kvonce.v1.InboxItem.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 175: kvonce.v1.InboxItem.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	134, // 176: kvonce.v1.ImportItems.items:type_name -> kvonce.v1.InboxItem
-	134, // 177: kvonce.v1.CheckImport.items:type_name -> kvonce.v1.InboxItem
-	148, // 178: kvonce.v1.ImportCheck.demands:type_name -> kvonce.v1.ImportCheck.Demand
-	79,  // 179: kvonce.v1.ImportCheck.spans:type_name -> kvonce.v1.Spans
-	139, // 180: kvonce.v1.ExportItems.after:type_name -> kvonce.v1.ExportCursor
-	134, // 181: kvonce.v1.ExportPage.items:type_name -> kvonce.v1.InboxItem
-	139, // 182: kvonce.v1.ExportPage.next:type_name -> kvonce.v1.ExportCursor
-	79,  // 183: kvonce.v1.ExportPage.spans:type_name -> kvonce.v1.Spans
-	14,  // 184: kvonce.v1.ClientView.state:type_name -> kvonce.v1.ClientView.State
-	127, // 185: kvonce.v1.ClientView.info:type_name -> kvonce.v1.ClientInfo
-	143, // 186: kvonce.v1.ClientView.responses:type_name -> kvonce.v1.StoredResponse
-	144, // 187: kvonce.v1.ClientView.verdicts:type_name -> kvonce.v1.VerdictRange
-	146, // 188: kvonce.v1.ClientView.locks:type_name -> kvonce.v1.LockEntry
-	141, // 189: kvonce.v1.ClientView.next:type_name -> kvonce.v1.ClientRead
-	1,   // 190: kvonce.v1.StoredResponse.outcome:type_name -> kvonce.v1.Outcome
-	1,   // 191: kvonce.v1.VerdictRange.outcome:type_name -> kvonce.v1.Outcome
-	15,  // 192: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	20,  // 193: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	50,  // 194: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	107, // 195: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	126, // 196: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	129, // 197: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	132, // 198: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	118, // 199: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	120, // 200: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	122, // 201: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	124, // 202: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	16,  // 203: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	21,  // 204: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	51,  // 205: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	109, // 206: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	128, // 207: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	131, // 208: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	133, // 209: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	119, // 210: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	121, // 211: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	123, // 212: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	125, // 213: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	203, // [203:214] is the sub-list for method output_type
-	192, // [192:203] is the sub-list for method input_type
-	192, // [192:192] is the sub-list for extension type_name
-	192, // [192:192] is the sub-list for extension extendee
-	0,   // [0:192] is the sub-list for field type_name
+	47,  // 69: kvonce.v1.Op.put_next:type_name -> kvonce.v1.PutNext
+	7,   // 70: kvonce.v1.Compare.relation:type_name -> kvonce.v1.Compare.Relation
+	148, // 71: kvonce.v1.SetSettings.settings:type_name -> kvonce.v1.SetSettings.Setting
+	0,   // 72: kvonce.v1.Read.consistency:type_name -> kvonce.v1.Consistency
+	48,  // 73: kvonce.v1.Read.get:type_name -> kvonce.v1.Get
+	61,  // 74: kvonce.v1.Read.range:type_name -> kvonce.v1.Range
+	93,  // 75: kvonce.v1.Read.inbox:type_name -> kvonce.v1.InboxRead
+	59,  // 76: kvonce.v1.Read.access:type_name -> kvonce.v1.AccessRead
+	142, // 77: kvonce.v1.Read.client:type_name -> kvonce.v1.ClientRead
+	146, // 78: kvonce.v1.Read.locks:type_name -> kvonce.v1.LocksRead
+	61,  // 79: kvonce.v1.Read.reverse_range:type_name -> kvonce.v1.Range
+	36,  // 80: kvonce.v1.Access.roles:type_name -> kvonce.v1.Role
+	38,  // 81: kvonce.v1.Access.users:type_name -> kvonce.v1.User
+	39,  // 82: kvonce.v1.Access.tokens:type_name -> kvonce.v1.Token
+	2,   // 83: kvonce.v1.Response.code:type_name -> kvonce.v1.Code
+	1,   // 84: kvonce.v1.Response.outcome:type_name -> kvonce.v1.Outcome
+	22,  // 85: kvonce.v1.Response.leader:type_name -> kvonce.v1.Leader
+	64,  // 86: kvonce.v1.Response.command:type_name -> kvonce.v1.CommandResult
+	67,  // 87: kvonce.v1.Response.registered:type_name -> kvonce.v1.Registered
+	68,  // 88: kvonce.v1.Response.read:type_name -> kvonce.v1.ReadResult
+	63,  // 89: kvonce.v1.Response.batch:type_name -> kvonce.v1.BatchResponse
+	2,   // 90: kvonce.v1.BatchResponse.code:type_name -> kvonce.v1.Code
+	1,   // 91: kvonce.v1.BatchResponse.outcome:type_name -> kvonce.v1.Outcome
+	64,  // 92: kvonce.v1.BatchResponse.command:type_name -> kvonce.v1.CommandResult
+	65,  // 93: kvonce.v1.CommandResult.ops:type_name -> kvonce.v1.OpResult
+	92,  // 94: kvonce.v1.CommandResult.inbox:type_name -> kvonce.v1.InboxResult
+	66,  // 95: kvonce.v1.OpResult.previous:type_name -> kvonce.v1.KeyValue
+	66,  // 96: kvonce.v1.OpResult.kvs:type_name -> kvonce.v1.KeyValue
+	66,  // 97: kvonce.v1.ReadResult.kvs:type_name -> kvonce.v1.KeyValue
+	102, // 98: kvonce.v1.ReadResult.inbox:type_name -> kvonce.v1.InboxView
+	60,  // 99: kvonce.v1.ReadResult.access:type_name -> kvonce.v1.Access
+	143, // 100: kvonce.v1.ReadResult.client:type_name -> kvonce.v1.ClientView
+	147, // 101: kvonce.v1.ReadResult.locks:type_name -> kvonce.v1.LockEntry
+	73,  // 102: kvonce.v1.InboxCall.process:type_name -> kvonce.v1.Process
+	74,  // 103: kvonce.v1.InboxCall.begin:type_name -> kvonce.v1.Begin
+	75,  // 104: kvonce.v1.InboxCall.extend:type_name -> kvonce.v1.Extend
+	76,  // 105: kvonce.v1.InboxCall.complete:type_name -> kvonce.v1.Complete
+	77,  // 106: kvonce.v1.InboxCall.abandon:type_name -> kvonce.v1.Abandon
+	79,  // 107: kvonce.v1.InboxCall.resolve:type_name -> kvonce.v1.Resolve
+	81,  // 108: kvonce.v1.InboxCall.set_consumer:type_name -> kvonce.v1.SetConsumer
+	82,  // 109: kvonce.v1.InboxCall.redrive:type_name -> kvonce.v1.Redrive
+	83,  // 110: kvonce.v1.InboxCall.discard:type_name -> kvonce.v1.Discard
+	84,  // 111: kvonce.v1.InboxCall.attach:type_name -> kvonce.v1.Attach
+	78,  // 112: kvonce.v1.InboxCall.release:type_name -> kvonce.v1.Release
+	85,  // 113: kvonce.v1.InboxCall.retry:type_name -> kvonce.v1.Retry
+	86,  // 114: kvonce.v1.InboxCall.pause:type_name -> kvonce.v1.Pause
+	87,  // 115: kvonce.v1.InboxCall.resume:type_name -> kvonce.v1.Resume
+	88,  // 116: kvonce.v1.InboxCall.stop:type_name -> kvonce.v1.Stop
+	89,  // 117: kvonce.v1.InboxCall.unstop:type_name -> kvonce.v1.Unstop
+	90,  // 118: kvonce.v1.InboxCall.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	91,  // 119: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
+	71,  // 120: kvonce.v1.ProcessBatch.messages:type_name -> kvonce.v1.BatchMessage
+	73,  // 121: kvonce.v1.BatchMessage.process:type_name -> kvonce.v1.Process
+	72,  // 122: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
+	54,  // 123: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
+	72,  // 124: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
+	54,  // 125: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
+	8,   // 126: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
+	80,  // 127: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
+	79,  // 128: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
+	82,  // 129: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
+	83,  // 130: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
+	85,  // 131: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
+	88,  // 132: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
+	89,  // 133: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
+	90,  // 134: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	9,   // 135: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
+	94,  // 136: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
+	95,  // 137: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
+	96,  // 138: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
+	100, // 139: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
+	101, // 140: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
+	99,  // 141: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
+	139, // 142: kvonce.v1.InboxRead.export:type_name -> kvonce.v1.ExportItems
+	137, // 143: kvonce.v1.InboxRead.check_import:type_name -> kvonce.v1.CheckImport
+	10,  // 144: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
+	97,  // 145: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
+	97,  // 146: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
+	11,  // 147: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	103, // 148: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
+	104, // 149: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
+	105, // 150: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
+	107, // 151: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
+	103, // 152: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
+	98,  // 153: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
+	141, // 154: kvonce.v1.InboxView.export:type_name -> kvonce.v1.ExportPage
+	138, // 155: kvonce.v1.InboxView.import_check:type_name -> kvonce.v1.ImportCheck
+	10,  // 156: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 157: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	80,  // 158: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
+	106, // 159: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
+	22,  // 160: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
+	109, // 161: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
+	117, // 162: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	116, // 163: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	115, // 164: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	114, // 165: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
+	113, // 166: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
+	111, // 167: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
+	112, // 168: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
+	118, // 169: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 170: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	128, // 171: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	131, // 172: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	22,  // 173: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 174: kvonce.v1.InboxItem.type:type_name -> kvonce.v1.InboxItem.Type
+	10,  // 175: kvonce.v1.InboxItem.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 176: kvonce.v1.InboxItem.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	135, // 177: kvonce.v1.ImportItems.items:type_name -> kvonce.v1.InboxItem
+	135, // 178: kvonce.v1.CheckImport.items:type_name -> kvonce.v1.InboxItem
+	149, // 179: kvonce.v1.ImportCheck.demands:type_name -> kvonce.v1.ImportCheck.Demand
+	80,  // 180: kvonce.v1.ImportCheck.spans:type_name -> kvonce.v1.Spans
+	140, // 181: kvonce.v1.ExportItems.after:type_name -> kvonce.v1.ExportCursor
+	135, // 182: kvonce.v1.ExportPage.items:type_name -> kvonce.v1.InboxItem
+	140, // 183: kvonce.v1.ExportPage.next:type_name -> kvonce.v1.ExportCursor
+	80,  // 184: kvonce.v1.ExportPage.spans:type_name -> kvonce.v1.Spans
+	14,  // 185: kvonce.v1.ClientView.state:type_name -> kvonce.v1.ClientView.State
+	128, // 186: kvonce.v1.ClientView.info:type_name -> kvonce.v1.ClientInfo
+	144, // 187: kvonce.v1.ClientView.responses:type_name -> kvonce.v1.StoredResponse
+	145, // 188: kvonce.v1.ClientView.verdicts:type_name -> kvonce.v1.VerdictRange
+	147, // 189: kvonce.v1.ClientView.locks:type_name -> kvonce.v1.LockEntry
+	142, // 190: kvonce.v1.ClientView.next:type_name -> kvonce.v1.ClientRead
+	1,   // 191: kvonce.v1.StoredResponse.outcome:type_name -> kvonce.v1.Outcome
+	1,   // 192: kvonce.v1.VerdictRange.outcome:type_name -> kvonce.v1.Outcome
+	15,  // 193: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	20,  // 194: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	51,  // 195: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	108, // 196: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	127, // 197: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	130, // 198: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	133, // 199: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	119, // 200: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	121, // 201: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	123, // 202: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	125, // 203: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	16,  // 204: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	21,  // 205: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	52,  // 206: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	110, // 207: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	129, // 208: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	132, // 209: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	134, // 210: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	120, // 211: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	122, // 212: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	124, // 213: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	126, // 214: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	204, // [204:215] is the sub-list for method output_type
+	193, // [193:204] is the sub-list for method input_type
+	193, // [193:193] is the sub-list for extension type_name
+	193, // [193:193] is the sub-list for extension extendee
+	0,   // [0:193] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }
@@ -14162,7 +14297,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*AccessChange_RemoveToken)(nil),
 		(*AccessChange_Enable)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[39].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[40].OneofWrappers = []any{
 		(*Op_Put)(nil),
 		(*Op_Delete)(nil),
 		(*Op_DeleteRange)(nil),
@@ -14176,8 +14311,9 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Op_CheckLock)(nil),
 		(*Op_PutKeepTtl)(nil),
 		(*Op_Refresh)(nil),
+		(*Op_PutNext)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[40].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[41].OneofWrappers = []any{
 		(*Compare_Value)(nil),
 		(*Compare_Version)(nil),
 		(*Compare_ModRevision)(nil),
@@ -14185,7 +14321,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Compare_Exists)(nil),
 		(*Compare_Number)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[42].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[43].OneofWrappers = []any{
 		(*Read_Get)(nil),
 		(*Read_Range)(nil),
 		(*Read_Inbox)(nil),
@@ -14194,13 +14330,13 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*Read_Locks)(nil),
 		(*Read_ReverseRange)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[46].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[47].OneofWrappers = []any{
 		(*Response_Command)(nil),
 		(*Response_Registered)(nil),
 		(*Response_Read)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[52].OneofWrappers = []any{}
-	file_kvonce_v1_kvonce_proto_msgTypes[53].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[53].OneofWrappers = []any{}
+	file_kvonce_v1_kvonce_proto_msgTypes[54].OneofWrappers = []any{
 		(*InboxCall_Process)(nil),
 		(*InboxCall_Begin)(nil),
 		(*InboxCall_Extend)(nil),
@@ -14220,7 +14356,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*InboxCall_RetryCorrected)(nil),
 		(*InboxCall_IfVersion)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[75].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[76].OneofWrappers = []any{
 		(*IfVersion_Resolve)(nil),
 		(*IfVersion_Redrive)(nil),
 		(*IfVersion_Discard)(nil),
@@ -14229,8 +14365,8 @@ func file_kvonce_v1_kvonce_proto_init() {
 		(*IfVersion_Unstop)(nil),
 		(*IfVersion_RetryCorrected)(nil),
 	}
-	file_kvonce_v1_kvonce_proto_msgTypes[76].OneofWrappers = []any{}
-	file_kvonce_v1_kvonce_proto_msgTypes[77].OneofWrappers = []any{
+	file_kvonce_v1_kvonce_proto_msgTypes[77].OneofWrappers = []any{}
+	file_kvonce_v1_kvonce_proto_msgTypes[78].OneofWrappers = []any{
 		(*InboxRead_Message)(nil),
 		(*InboxRead_Messages)(nil),
 		(*InboxRead_DeadLetters)(nil),
@@ -14246,7 +14382,7 @@ func file_kvonce_v1_kvonce_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvonce_v1_kvonce_proto_rawDesc), len(file_kvonce_v1_kvonce_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   134,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

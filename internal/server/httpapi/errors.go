@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/internal/wire/problem"
@@ -78,6 +79,11 @@ func problemOf(r *kvoncev1.Response) *problem.Details {
 		p.Status, p.RetryAfterMs = http.StatusGone, 0
 	}
 	p.Limit, p.RetryAfterMs = r.GetLimit(), cmp.Or(r.GetRetryAfterMs(), p.RetryAfterMs)
+	if key := r.GetKey(); utf8.Valid(key) {
+		p.Key = string(key)
+	} else {
+		p.KeyBase64 = key
+	}
 	return p
 }
 

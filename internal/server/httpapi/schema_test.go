@@ -134,6 +134,17 @@ func properties(s *jsonschema.Schema) map[string]*jsonschema.Schema {
 // someText is valid as plain text, as base64 and as hexadecimal.
 const someText = "2c2c"
 
+// somePrefixes holds a valid value for each form of the prefix of a put_next.
+var somePrefixes = map[string][]any{"prefix": {"a/"}, "prefix_base64": {"YS8="}}
+
+// samplesOfField is like samples, for the field of an object.
+func samplesOfField(fields map[string]*jsonschema.Schema, name string) []any {
+	if prefixes, ok := somePrefixes[name]; ok {
+		return prefixes
+	}
+	return samples(fields[name])
+}
+
 // samples returns valid values for a schema. Together they cover every field and every enum value.
 func samples(s *jsonschema.Schema) (list []any) {
 	switch {
@@ -148,7 +159,7 @@ func samples(s *jsonschema.Schema) (list []any) {
 	case s.Types.String() == "[object]":
 		all := properties(s)
 		for _, name := range slices.Sorted(maps.Keys(all)) {
-			for _, x := range samples(all[name]) {
+			for _, x := range samplesOfField(all, name) {
 				list = append(list, withRequiredFields(s, all, map[string]any{name: x}))
 			}
 		}
@@ -167,7 +178,7 @@ func withRequiredFields(s *jsonschema.Schema, all map[string]*jsonschema.Schema,
 		for _, name := range slices.Sorted(maps.Keys(all)) {
 			if _, present := queue[0][name]; !present {
 				more := maps.Clone(queue[0])
-				more[name] = samples(all[name])[0]
+				more[name] = samplesOfField(all, name)[0]
 				queue = append(queue, more)
 			}
 		}

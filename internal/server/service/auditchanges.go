@@ -14,6 +14,7 @@ var changeKinds = map[fsm.Kind]string{
 	fsm.Put:              "put",
 	fsm.PutEphemeral:     "put",
 	fsm.PutKeepTTL:       "put",
+	fsm.PutNext:          "put",
 	fsm.Delete:           "delete",
 	fsm.DeleteRange:      "delete_range",
 	fsm.Increment:        "increment",
@@ -71,6 +72,9 @@ func addChanges(e *audit.Event, c *fsm.Command, result *kvoncev1.CommandResult) 
 		key := quoteIfNeeded(string(op.Key))
 		if op.Kind == fsm.DeleteRange {
 			key += ".." + quoteIfNeeded(string(op.End))
+		}
+		if op.Kind == fsm.PutNext && i < len(results) {
+			key = quoteIfNeeded(string(results[i].GetKey()))
 		}
 		kind := cmp.Or(changeKinds[op.Kind], "other") // A new operation must not escape the log.
 		e.Changes = append(e.Changes, audit.Change{Kind: kind, Key: key})

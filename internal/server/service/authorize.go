@@ -213,6 +213,10 @@ func needOf(o *fsm.Op) access.Need {
 		start, end := fsm.LockRange(o.Key)
 		return needOfRange(permission, []byte(start), []byte(end))
 	}
+	if o.Kind == fsm.PutNext {
+		start, end := fsm.NextKeyRange(o.Key)
+		return needOfRange(permission, start, end)
+	}
 	if o.Kind == fsm.DeleteRange || o.Kind == fsm.ReadRange {
 		return needOfRange(permission, o.Key, o.End)
 	}

@@ -73,7 +73,7 @@ func (q *requestHandler) respondToBatch(claim access.Claim, r *fsm.Result) *kvon
 			out.Outcome = kvoncev1.Outcome_NOT_APPLIED
 		}
 		responses[i] = &kvoncev1.BatchResponse{Code: out.Code, Outcome: out.Outcome, Message: out.Message,
-			Limit: out.Limit, Paused: out.Paused, Quota: out.Quota, Command: out.GetCommand()}
+			Limit: out.Limit, Paused: out.Paused, Quota: out.Quota, Key: out.Key, Command: out.GetCommand()}
 	}
 	return &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, Replayed: r.Replayed,
 		Index: r.Index, Term: r.Term, ClusterTimeMs: r.Time, Batch: responses,

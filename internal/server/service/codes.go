@@ -59,6 +59,7 @@ var failureCodes = map[fsm.Failure]kvoncev1.Code{
 	fsm.LockHeld:        kvoncev1.Code_LOCK_HELD,
 	fsm.LocksSuspended:  kvoncev1.Code_LOCKS_SUSPENDED,
 	fsm.KeyNotFound:     kvoncev1.Code_NOT_FOUND,
+	fsm.LaterKeyExists:  kvoncev1.Code_LATER_KEY_EXISTS,
 	fsm.AccessChanged:   accessChanged,
 
 	inboxFailure(inbox.Invalid):           kvoncev1.Code_INVALID_COMMAND,
@@ -113,6 +114,8 @@ var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_LOCK_HELD:         "the lock is held by another client",
 	kvoncev1.Code_LOCKS_SUSPENDED:   "the cluster was restored and grants no locks for another %d ms, until earlier ones have expired",
 	kvoncev1.Code_NOT_FOUND:         "the key does not exist or has expired, so there is no TTL to keep",
+	kvoncev1.Code_LATER_KEY_EXISTS: "a key with the prefix of a put_next sorts after the new key, so a reader could miss the entry; " +
+		"move the key that the error's key field names to another prefix",
 
 	kvoncev1.Code_INBOX_FULL:          "inbox quota exceeded",
 	kvoncev1.Code_RESULT_TOO_LARGE:    "the result and transaction response together are too large (inbox_result_bytes=%d)",
@@ -250,7 +253,7 @@ func responseInto(out *kvoncev1.Response, r *fsm.Result) *kvoncev1.Response {
 		return out
 	}
 	if a.Failure != fsm.NoFailure {
-		out.Code, out.Limit = failureCodes[a.Failure], a.Limit
+		out.Code, out.Limit, out.Key = failureCodes[a.Failure], a.Limit, a.Key
 		out.Message = failureMessage(a)
 		out.Paused = a.Failure == inboxFailure(inbox.Full) && a.Detail == inbox.DetailPaused
 		out.Quota = exhaustedInboxQuota(a)

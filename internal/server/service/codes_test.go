@@ -66,6 +66,7 @@ func TestEnumValuesMatchWireProtocol(t *testing.T) {
 	for core, wire := range map[fsm.Relation]kvoncev1.Compare_Relation{
 		fsm.Equal: kvoncev1.Compare_EQUAL, fsm.NotEqual: kvoncev1.Compare_NOT_EQUAL,
 		fsm.Less: kvoncev1.Compare_LESS, fsm.Greater: kvoncev1.Compare_GREATER,
+		fsm.LessOrEqual: kvoncev1.Compare_LESS_OR_EQUAL, fsm.GreaterOrEqual: kvoncev1.Compare_GREATER_OR_EQUAL,
 	} {
 		require.Equal(t, core, fsm.Relation(wire))
 	}

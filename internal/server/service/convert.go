@@ -122,6 +122,13 @@ func refreshOf(m *kvoncev1.Refresh) (fsm.Op, error) {
 	return fsm.Op{Kind: fsm.Refresh, Key: m.GetKey(), TTL: m.GetTtlMs()}, nil
 }
 
+func putNextOf(m *kvoncev1.PutNext) (fsm.Op, error) {
+	if !fsm.IsValidPrefix(m.GetPrefix()) {
+		return fsm.Op{}, invalid("prefix", "of a put_next must end in a slash")
+	}
+	return fsm.Op{Kind: fsm.PutNext, Key: m.GetPrefix(), Value: m.GetValue(), TTL: m.GetTtlMs()}, nil
+}
+
 func joinLockOf(m *kvoncev1.JoinLock) fsm.Op {
 	o := fsm.Op{Kind: fsm.JoinLock, Key: m.GetName(), Value: m.GetValue()}
 	if m.GetNoWait() {
@@ -192,6 +199,8 @@ func opsOf(field string, ms []*kvoncev1.Op) (ops []fsm.Op, err error) {
 			o, err = putKeepTTLOf(k.PutKeepTtl)
 		case *kvoncev1.Op_Refresh:
 			o, err = refreshOf(k.Refresh)
+		case *kvoncev1.Op_PutNext:
+			o, err = putNextOf(k.PutNext)
 		case *kvoncev1.Op_JoinLock:
 			o = joinLockOf(k.JoinLock)
 		case *kvoncev1.Op_CheckLock:
@@ -223,9 +232,8 @@ func opsOf(field string, ms []*kvoncev1.Op) (ops []fsm.Op, err error) {
 
 func compareOf(m *kvoncev1.Compare) (c fsm.Compare, err error) {
 	c.Key = m.GetKey()
-	c.Relation = fsm.Relation(m.GetRelation()) // a test checks that the enum values match
-	if c.Relation < fsm.Equal || c.Relation > fsm.Greater {
-		return c, invalid("compare.relation", "is %d, must be 1 to 4", m.GetRelation())
+	if c.Relation, err = relationOf(m.GetRelation()); err != nil {
+		return c, err
 	}
 	switch k := m.GetTarget().(type) {
 	case *kvoncev1.Compare_Value:
@@ -250,6 +258,16 @@ func compareOf(m *kvoncev1.Compare) (c fsm.Compare, err error) {
 		return c, invalid("compare.target", "is missing")
 	}
 	return c, nil
+}
+
+func relationOf(r kvoncev1.Compare_Relation) (fsm.Relation, error) {
+	if r < kvoncev1.Compare_EQUAL {
+		return 0, invalid("compare.relation", "is missing")
+	}
+	if r > kvoncev1.Compare_GREATER_OR_EQUAL {
+		return 0, invalid("compare.relation", "is of an unknown kind")
+	}
+	return fsm.Relation(r), nil // a test checks that the enum values match
 }
 
 func progressOf(m *kvoncev1.Progress) (p registry.Progress, err error) {
@@ -304,12 +322,15 @@ func commandResultTo(a *fsm.Answer) *kvoncev1.CommandResult {
 }
 
 // opResultTo converts an operation's result to its wire form. The keys of a range read go in the
-// Kvs field, and the single key of any other operation goes in the Previous field.
+// Kvs field, that of a PutNext in Key, and the single key of any other operation in Previous.
 func opResultTo(o *fsm.OpResult) *kvoncev1.OpResult {
 	out := &kvoncev1.OpResult{Deleted: o.Deleted, Number: o.Number, Length: o.Length, More: o.More}
-	if o.Page {
+	switch {
+	case o.Page:
 		out.Kvs = keyValuesTo(o.Keys)
-	} else if len(o.Keys) == 1 {
+	case o.CreatedKey() != nil:
+		out.Key = o.CreatedKey()
+	case len(o.Keys) == 1:
 		out.Previous = keyValueTo(&o.Keys[0])
 	}
 	return out

@@ -97,7 +97,7 @@ func addsData(c *fsm.Command) bool {
 
 func storesValue(o fsm.Op) bool {
 	switch o.Kind {
-	case fsm.Put, fsm.PutEphemeral, fsm.PutKeepTTL, fsm.Append, fsm.Increment, fsm.IncrementWithMin:
+	case fsm.Put, fsm.PutEphemeral, fsm.PutKeepTTL, fsm.PutNext, fsm.Append, fsm.Increment, fsm.IncrementWithMin:
 		return true
 	}
 	return len(o.Value) > maxLockValueOnFullDisk

@@ -30,6 +30,14 @@ func (q *requestHandler) checkLevel(view *fsm.State, needs uint64) error {
 	return &levelError{needs: needs, has: view.Level(), pending: q.replica.MayUpgradeLevel(view)}
 }
 
+// checkLevelOf returns a levelError if the view is below the feature level that a command requires.
+func (q *requestHandler) checkLevelOf(view *fsm.State, c *fsm.Command) error {
+	if view.Level() == fsm.FeatureLevel {
+		return nil // This saves decoding the calls of a batch.
+	}
+	return q.checkLevel(view, c.Level())
+}
+
 // clarifyLevelError returns the leader's response to a forwarded command. A leader that runs an
 // older release rejects an unknown command as invalid. If the real cause is the feature level,
 // clarifyLevelError replaces the response with a feature level error.
@@ -41,7 +49,7 @@ func (q *requestHandler) clarifyLevelError(out *kvoncev1.Response, m *kvoncev1.C
 	if err != nil {
 		return out
 	}
-	if err := q.checkLevel(q.replica.View(), c.Level()); err != nil {
+	if err := q.checkLevelOf(q.replica.View(), &c); err != nil {
 		return responseToError(err)
 	}
 	return out

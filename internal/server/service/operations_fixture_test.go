@@ -173,6 +173,11 @@ func requestsOf(t *testing.T, member protoreflect.FieldDescriptor) (requests, ke
 	fields := member.Message().Fields()
 	for i := range fields.Len() {
 		field := fields.Get(i)
+		if field.Name() == "prefix" {
+			choices = append(choices, []string{`prefix: "log/"`})
+			keys = append(keys, "log/later")
+			continue
+		}
 		if field.Kind() == protoreflect.BytesKind {
 			// Ascending numbers are also valid as a range, and as the value of a counter.
 			key := strconv.Itoa(len(keys) + 1)

@@ -72,7 +72,8 @@ var operations = map[string][]operation{
 		{`key: "k"`, 7, access.Write, oneKey, true, fixedCost, 0},
 		{`key: "k" return_previous: true`, 7, access.Write, oneKey, true, copiesValue, storedBytes},
 	},
-	"refresh": {{`key: "k" ttl_ms: 1000`, 7, access.Write, oneKey, false, copiesValue, 0}},
+	"refresh":  {{`key: "k" ttl_ms: 1000`, 7, access.Write, oneKey, false, copiesValue, 0}},
+	"put_next": {{`prefix: "k/"`, 8, access.Write, keyRange{"k/", "k0"}, true, fixedCost, len("k/") + 26}},
 }
 
 func TestEveryOperationIsDescribed(t *testing.T) {

@@ -61,9 +61,20 @@ func inferSources(ops []fsm.OpResult) (list []fsm.Source) {
 		if o.Number != 0 || o.Length != 0 || o.Deleted > uint64(len(o.Keys)) {
 			return []fsm.Source{{Range: true}}
 		}
+		if created := o.CreatedKey(); created != nil {
+			list = append(list, prefixOf(created))
+			continue
+		}
 		for _, kv := range o.Keys {
 			list = append(list, fsm.Source{Key: kv.Key})
 		}
 	}
 	return list
+}
+
+// prefixOf returns the range of the prefix under which a PutNext created a key.
+func prefixOf(created []byte) fsm.Source {
+	prefixBytes := max(0, len(created)-fsm.NextKeySuffixBytes) // An imported response may hold any key.
+	start, end := fsm.NextKeyRange(created[:prefixBytes])
+	return fsm.Source{Key: start, Range: true, End: end}
 }

@@ -126,3 +126,32 @@ func TestStoredResultWithoutSourceKeysIsRedacted(t *testing.T) {
 		require.Len(t, retry("counter", "x").GetCommand().GetOps(), 1)
 	})
 }
+
+func putNext(prefix string) *kvoncev1.Op {
+	return &kvoncev1.Op{Kind: &kvoncev1.Op_PutNext{PutNext: &kvoncev1.PutNext{Prefix: []byte(prefix)}}}
+}
+
+func TestCreatedKeyRequiresPermissionForItsWholePrefix(t *testing.T) {
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
+		c.WaitRecords()
+		createdKey := func(who, consumer string) string {
+			return string(mustCall(t, c.Leader(), who, processRequest(consumer, putNext("a/log/"))).GetCommand().GetOps()[0].GetKey())
+		}
+		withoutSources := createdKey("", "mail-early")
+		l := enableAuth(t, c)
+		withSources := createdKey("writer", "mail-late")
+
+		grants := []*kvoncev1.Grant{grant(kvoncev1.Grant_WRITE, kvoncev1.Grant_MESSAGES, "mail")}
+		for _, key := range []string{"a/log/", withoutSources, withSources} {
+			grants = append(grants, &kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte(key)})
+		}
+		mustCall(t, l, "chief", changes(user("narrow", grants...)...))
+		denied := l.Service.Call(transport.WithClaim(t.Context(), bearer("narrow")), processRequest("mail-new", putNext("a/log/")))
+		require.Equal(t, kvoncev1.Code_NOT_ALLOWED, denied.GetCode())
+
+		for consumer, key := range map[string]string{"mail-early": withoutSources, "mail-late": withSources} {
+			requireWithheld(t, mustCall(t, l, "narrow", processRequest(consumer)))
+			require.Equal(t, key, createdKey("writer", consumer))
+		}
+	})
+}

@@ -94,6 +94,8 @@ func resultOfOps(view *fsm.State, ops []*kvoncev1.Op, mayScan func() bool) (size
 			return size
 		case op.GetGet() != nil:
 			size += view.ValueSize(op.GetGet().GetKey())
+		case op.GetPutNext() != nil:
+			size += len(op.GetPutNext().GetPrefix()) + fsm.NextKeySuffixBytes
 		case r == nil:
 			size += previousSize(view, cmp.Or(op.GetPut(), op.GetPutKeepTtl()), op.GetDelete())
 		case mayScan():

@@ -104,7 +104,7 @@ func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 		return err
 	}
 	view := q.replica.View()
-	if err := q.checkLevel(view, c.Level()); err != nil {
+	if err := q.checkLevelOf(view, c); err != nil {
 		return err
 	}
 	if view.Access().Enabled {

@@ -35,6 +35,7 @@ var Table = []Group{
 			{"NOT_A_NUMBER", "the value is not a 64-bit decimal integer", 409, 4, "ErrNotANumber", "", ""},
 			{"OVERFLOW", "the result would overflow a signed 64-bit integer", 409, 4, "ErrOverflow", "", ""},
 			{"BELOW_MIN", "the result would be below the requested minimum", 409, 4, "ErrBelowMin", "", ""},
+			{"LATER_KEY_EXISTS", "a key with the prefix of a `put_next` sorts after the new key; the error reports that key", 409, 4, "ErrLaterKeyExists", "", ""},
 			{"LOCK_LOST", "the lock through which the write was made is no longer held", 409, 4, "ErrLockLost", "", "LockLostError"},
 			{"LOCK_HELD", "another client holds the lock, and the caller did not want to wait", 409, 4, "ErrLockHeld", "", "LockHeldError"},
 			{"LOCKS_SUSPENDED", "the cluster was restored or recovered less than 60 s ago and grants no locks yet", 409, 5, "ErrLocksSuspended", "", ""},

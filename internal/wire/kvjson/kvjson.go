@@ -47,6 +47,9 @@ func OpResult(r *kvoncev1.OpResult) Object {
 	if r.GetPrevious() != nil {
 		o["previous"] = KeyValue(r.GetPrevious(), true)
 	}
+	if len(r.GetKey()) > 0 {
+		o.Bytes("key", r.GetKey())
+	}
 	return o
 }
 

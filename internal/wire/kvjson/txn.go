@@ -1,6 +1,7 @@
 package kvjson
 
 import (
+	"bytes"
 	"errors"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -21,8 +22,11 @@ func readTxn(f *fields) *kvoncev1.Txn {
 	return t
 }
 
-var relations = map[string]kvoncev1.Compare_Relation{"=": kvoncev1.Compare_EQUAL, "!=": kvoncev1.Compare_NOT_EQUAL,
-	"<": kvoncev1.Compare_LESS, ">": kvoncev1.Compare_GREATER}
+var relations = map[string]kvoncev1.Compare_Relation{
+	"=": kvoncev1.Compare_EQUAL, "!=": kvoncev1.Compare_NOT_EQUAL,
+	"<": kvoncev1.Compare_LESS, "<=": kvoncev1.Compare_LESS_OR_EQUAL,
+	">": kvoncev1.Compare_GREATER, ">=": kvoncev1.Compare_GREATER_OR_EQUAL,
+}
 
 func readCompare(f *fields) *kvoncev1.Compare {
 	key, relation := requiredBytes(f, "key"), optional(f, "op", kvoncev1.Compare_EQUAL, enum(relations))
@@ -90,6 +94,7 @@ var ops = []choice[*kvoncev1.Op]{
 		return &kvoncev1.Op{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: requiredBytes(f, "key")}}}
 	})},
 	{"refresh", object(readRefresh)},
+	{"put_next", object(readPutNext)},
 }
 
 func readPut(f *fields) *kvoncev1.Op {
@@ -120,6 +125,17 @@ func readRefresh(f *fields) *kvoncev1.Op {
 		f.fail("must have a positive ttl_ms")
 	}
 	return &kvoncev1.Op{Kind: &kvoncev1.Op_Refresh{Refresh: refresh}}
+}
+
+func readPutNext(f *fields) *kvoncev1.Op {
+	put := &kvoncev1.PutNext{
+		Prefix: requiredBytes(f, "prefix"), Value: requiredBytes(f, "value"), TtlMs: optional(f, "ttl_ms", 0, unsigned),
+	}
+	hasPrefix := f.has("prefix") || f.has("prefix_base64")
+	if hasPrefix && !bytes.HasSuffix(put.Prefix, []byte("/")) {
+		f.fail("must have a prefix that ends in a slash")
+	}
+	return &kvoncev1.Op{Kind: &kvoncev1.Op_PutNext{PutNext: put}}
 }
 
 func readIncrement(f *fields) *kvoncev1.Op {

@@ -87,7 +87,7 @@ func TestTransactionParseErrorsIdentifyInvalidField(t *testing.T) {
 		`{"then":[{"get":{"key":"s\ud800"}}]}`:                                      "invalid surrogate pair",
 		`{"compare":[{"key":"a","value":"1","version":1}]}`:                         "compare[0] must have exactly one of value,",
 		`{"compare":[{"key":"a","exists":true,"op":"!="}]}`:                         "compare[0] must use op = with exists",
-		`{"compare":[{"key":"a","value":"1","op":"~"}]}`:                            "compare[0].op must be one of !=, <, =, >",
+		`{"compare":[{"key":"a","value":"1","op":"~"}]}`:                            "compare[0].op must be one of !=, <, <=, =, >, >=",
 		`{"compare":[{"key":"a","value":1}]}`:                                       "compare[0].value must be a string, not 1",
 		`{"compare":[{"key":"a","number":"1"}]}`:                                    "compare[0].number must be an integer without a decimal point, from -9223372036854775808 to 9223372036854775807, not a string",
 		`{"compare":[{"key":"a","number":3.0}]}`:                                    "not 3.0",
@@ -182,5 +182,27 @@ func TestParseKeepTTLAndRefresh(t *testing.T) {
 	} {
 		_, err := ParseTxn([]byte(`{"then":[{` + op + `}]}`))
 		require.ErrorContains(t, err, want, op)
+	}
+}
+
+func TestParsePutNextAndInclusiveComparisons(t *testing.T) {
+	got, err := ParseTxn([]byte(`{"compare":[{"key":"a","op":">=","number":1},{"key":"a","op":"<=","version":2}],
+		"then":[{"put_next":{"prefix":"a/","value":"1","ttl_ms":5}},{"put_next":{"prefix_base64":"/y8=","value":""}}]}`))
+	require.NoError(t, err)
+	b, err := protojson.Marshal(got)
+	require.NoError(t, err)
+	require.JSONEq(t, `{
+		"compares":[{"key":"YQ==","relation":"GREATER_OR_EQUAL","number":"1"},{"key":"YQ==","relation":"LESS_OR_EQUAL","version":"2"}],
+		"thenOps":[{"putNext":{"prefix":"YS8=","value":"MQ==","ttlMs":"5"}},{"putNext":{"prefix":"/y8="}}]}`, string(b))
+
+	for fields, want := range map[string]string{
+		`"prefix":"a","value":""`:                  "then[0].put_next must have a prefix that ends in a slash",
+		`"prefix":"","value":""`:                   "then[0].put_next must have a prefix that ends in a slash",
+		`"key":"a/","value":""`:                    `unknown field "key"`,
+		`"prefix":"a/"`:                            "value",
+		`"prefix":"a/","value":"","keep_ttl":true`: `unknown field "keep_ttl"`,
+	} {
+		_, err := ParseTxn([]byte(`{"then":[{"put_next":{` + fields + `}}]}`))
+		require.ErrorContains(t, err, want)
 	}
 }

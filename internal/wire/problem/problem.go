@@ -27,6 +27,8 @@ type Details struct {
 	Outcome      string `json:"outcome"`                  // defaults to NotApplied
 	Action       string `json:"action,omitempty"`         // the action that an inbox worker should take on its delivery
 	Limit        uint64 `json:"limit,omitempty"`          // the limit that was exceeded
+	Key          string `json:"key,omitempty"`            // the key at which a transaction failed
+	KeyBase64    []byte `json:"key_base64,omitempty"`     // replaces Key if that is not valid UTF-8
 	RetryAfterMs uint64 `json:"retry_after_ms,omitempty"` // also sent as Retry-After, rounded up
 	Stopped      bool   `json:"stopped,omitempty"`        // an operator has stopped the inbox message
 	RetryAfter   uint64 `json:"-"`                        // in seconds; sent only as a header

@@ -13,6 +13,7 @@ import (
 
 func TestPutNextReturnsKeysInCommitOrder(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		f.cluster.WaitRecords()
 		ctx := t.Context()
 		lock, err := f.Lock(ctx, "job")
 		require.NoError(t, err)
@@ -60,6 +61,7 @@ func TestInvalidPutNextIsNotSent(t *testing.T) {
 
 func TestFailedComparisonHidesTheUndoneElseBranch(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		f.cluster.WaitRecords()
 		txn := f.Txn().If(Number("balance").GreaterOrEqual(1)).Else(OpPutNext("declines/", nil))
 		receipt, err := f.Consumer("c").Process(t.Context(), payment, txn)
 		requireNotApplied(t, ErrCompareFailed, err)
@@ -69,6 +71,7 @@ func TestFailedComparisonHidesTheUndoneElseBranch(t *testing.T) {
 
 func TestFailureReportsItsKeyOutsideItsText(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		f.cluster.WaitRecords()
 		ctx := t.Context()
 		f.store("log/secret", "text")
 		for want, build := range map[error]func(*Txn){

@@ -12,9 +12,14 @@ import (
 // unresolved, Recall waits for it. Call Recall before you read or build a command that can differ
 // between attempts, because a retry would otherwise read the effect of its own first attempt:
 //
-//	r, found, err := c.Recall(ctx, id)
-//	if !found {
-//		r, err = transfer(ctx, c.Labeled(id)) // reads, builds and commits
+//	for {
+//		r, found, err := c.Recall(ctx, id)
+//		if !found {
+//			r, err = transfer(ctx, c.Labeled(id)) // reads, builds and commits
+//		}
+//		if !errors.Is(err, client.ErrLabelUsed) {
+//			return r, err
+//		}
 //	}
 //
 // found is false only if no write with the label can still run, and none has run, unless the label
@@ -27,8 +32,8 @@ import (
 //   - An error with outcome [Unknown] means that the write may have taken effect, or still may.
 //
 // Recall does not reserve the label. If a concurrent call uses it first, your write returns that
-// call's response or [ErrLabelUsed]; after ErrLabelUsed, call Recall again. For the same reason,
-// decline a request with a comparison in the labeled write, and never because of a read alone.
+// call's response or [ErrLabelUsed], which is why the example loops. For the same reason, decline
+// a request with a comparison in the labeled write, and never because of a read alone.
 //
 // The journal stores a command, but not the method that built it. Recall therefore treats a
 // transaction that has the exact form of [Commands.CompareAndSwap] or [Commands.Refresh] as that

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/internal/journal"
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -248,18 +249,32 @@ func TestRecallNeverReportsAnErrorAsAnUnusedLabel(t *testing.T) {
 	requireRecallUnknown(testCtx(t), t, c, "a", ErrClosed)
 }
 
-func TestRecallNeedsNoPermissionForTheLabel(t *testing.T) {
-	f, path := newFakeCluster(t, 1), journalPath(t)
-	f.crashDuringIncrement(path, loseResponse)
-	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
-		if r.GetRead() != nil {
-			return refuse(kvoncev1.Code_NOT_ALLOWED)
-		}
-		return serve
+func TestRecallNeedsNoKeyPermission(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		ctx, path := t.Context(), journalPath(t)
+		f.enableAuthentication()
+		defer f.shutDown()
+		token := f.issueToken("worker", 0)
+		c := f.connect(WithJournal(path), WithToken(token))
+		require.NoError(t, err1(c.incr(ctx, "a")))
+		c.crash(t)
+		f.permitWorker(false)
+
+		c = f.connect(WithJournal(path), WithToken(token))
+		requireUnused(t, c, "b")
+		require.NoError(t, err1(recallUsed(ctx, t, c, "a")))
+		require.ErrorIs(t, err1(c.incr(ctx, "b")), ErrNotAllowed)
+		requireUnused(t, c, "b") // A denied write never reaches the log, so it does not keep its label.
+		c.crash(t)
+
+		c = f.connect(WithJournal(path), WithToken("invalid"))
+		defer c.shutDown()
+		requireRecallUnknown(ctx, t, c, "a", ErrUnauthenticated)
 	})
-	c := f.open(WithJournal(path))
-	requireUnused(t, c, "b")
-	require.NoError(t, err1(recallUsed(testCtx(t), t, c, "a")))
+}
+
+func TestManualShowsTheTestedRecallExample(t *testing.T) {
+	doctest.Excerpts(t, "docs/store/go-client.md", "examples/ordernumber/main.go", "client/example_journal_test.go")
 }
 
 // This test runs in real time, because a Recall that waited for the journal would block on a mutex.

@@ -122,6 +122,24 @@ func TestRecallReturnsWhatTheFirstCallGot(t *testing.T) {
 	})
 }
 
+func TestRecallReturnsACreatedKeyAndTheKeyOfAFailure(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		f.cluster.WaitRecords()
+		ctx, c := t.Context(), f.another(WithJournal(journalPath(t)))
+		first, err := c.Labeled("entry").Txn().Then(OpPutNext("log/", nil)).Commit(ctx)
+		require.NoError(t, err)
+		recalled, err := recallUsed(ctx, t, c, "entry")
+		require.NoError(t, err)
+		require.NotEmpty(t, recalled.Ops[0].Key)
+		require.Equal(t, first.Ops, recalled.Ops)
+
+		require.ErrorIs(t, err1(payBob(ctx, c.Labeled("declined"), "")), ErrBelowMin)
+		var declined *Error
+		require.ErrorAs(t, err1(recallUsed(ctx, t, c, "declined")), &declined)
+		require.Equal(t, "alice", declined.Key)
+	})
+}
+
 func TestRecallKeepsTheResultOfTheCallersOwnLockCheck(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		ctx, lock := t.Context(), f.mustLock(f.Client).Key()

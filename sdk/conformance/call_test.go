@@ -96,7 +96,7 @@ func (c *call) fails() failure {
 }
 
 // failsWith checks that the call fails, and compares the failure with the fields that are set in
-// want. The expected kind defaults to "kvonce".
+// want, except for its keys. The expected kind defaults to "kvonce".
 func (c *call) failsWith(want failure) failure {
 	c.t.Helper()
 	got := c.fails()
@@ -109,6 +109,7 @@ func (c *call) failsWith(want failure) failure {
 	setDefault(&want.Status, got.Status)
 	setDefault(&want.Action, got.Action)
 	setDefault(&want.IdempotencyKey, got.IdempotencyKey)
+	want.Key, want.CauseKey = got.Key, got.CauseKey
 	require.Equal(c.t, want, got, "%v", c)
 	return got
 }

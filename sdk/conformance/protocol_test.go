@@ -57,6 +57,8 @@ type failure struct {
 	Stopped        bool   `json:"stopped"`
 	Replayed       bool   `json:"replayed"`
 	IdempotencyKey string `json:"idempotency_key"`
+	Key            []byte `json:"key"`
+	CauseKey       []byte `json:"cause_key"`
 }
 
 type entry struct {
@@ -73,5 +75,6 @@ type txnResult struct {
 	Results   []struct {
 		Entry  *entry `json:"entry"`
 		Number string `json:"number"`
+		Key    []byte `json:"key"`
 	} `json:"results"`
 }

@@ -63,6 +63,9 @@ func TestAcrossVersions(t *testing.T) {
 	t.Run("current SDKs with released nodes", func(t *testing.T) {
 		runCrossVersionCases(t, onePerLanguage(current.sdks(t), "python-sync"), releasedVersion(t))
 	})
+	t.Run("current SDKs below level 8", func(t *testing.T) {
+		testBelowLevel8(t, onePerLanguage(current.sdks(t), "python-sync"))
+	})
 }
 
 func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs) {

@@ -76,3 +76,20 @@ func testComparisons(e *env) {
 		require.True(e, holds(object{"op": "<", target: fmt.Sprint(actual + 1)}), target)
 	}
 }
+
+func testInclusiveComparisons(e *env) {
+	key := e.key("key")
+	e.put(key, "first").succeeds()
+	e.put(key, "5").succeeds()
+	stored := resultOf[entry](e.get(key))
+	for target, actual := range map[string]uint64{
+		"value": 5, "number": 5, "version": 2, "create_revision": stored.CreateRevision, "mod_revision": stored.ModRevision,
+	} {
+		for _, operand := range []uint64{actual - 1, actual, actual + 1} {
+			for op, want := range map[string]bool{"<=": actual <= operand, ">=": actual >= operand} {
+				txn := object{"compare": []object{{"key": key, "op": op, target: fmt.Sprint(operand)}}}
+				require.Equal(e, want, resultOf[txnResult](e.send("txn", txn)).Succeeded, "%s %s %d", target, op, operand)
+			}
+		}
+	}
+}

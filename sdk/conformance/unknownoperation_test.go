@@ -16,6 +16,7 @@ const tooOld = "a node is too old for this operation"
 var unknownOperations = map[string]string{
 	"field":     `then[0] has an unknown field "future"; valid fields: put`,
 	"kind":      "then_ops[0] is of an unknown kind",
+	"relation":  "compare[0].op must be one of !=, <, =, >",
 	"parameter": `unknown query parameter "future"; this route accepts []`,
 }
 

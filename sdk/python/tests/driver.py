@@ -56,7 +56,7 @@ def comparison(fields):
 
 def operation(fields):
     [(name, operands)] = fields.items()
-    key = {} if name == "delete_range" else {"key": None}
+    key = {} if name in ("delete_range", "put_next") else {"key": None}
     return getattr(kvonce.Op, name)(**key | arguments(operands, *operands))
 
 
@@ -73,7 +73,13 @@ def batch_item(fields: dict) -> kvonce.BatchItem:
 def describe(error: BaseException) -> dict:
     names = ("code", "outcome", "status", "action", "idempotency_key", "stopped", "replayed")
     fields = {name: getattr(error, name) for name in names if getattr(error, name, None) is not None}
-    return {"message": str(error), **fields}
+    keys = {"key": encode_key(error), "cause_key": encode_key(error.__cause__)}
+    return {"message": str(error), **fields, **keys}
+
+
+def encode_key(holder: object) -> str | None:
+    key = getattr(holder, "key", None)
+    return key and base64.b64encode(key).decode()
 
 
 def encode(result):
@@ -93,7 +99,9 @@ def encode(result):
                 "ttl_ms": result.ttl and round(result.ttl * 1000),
             }
         case kvonce.TxnResult():
-            results = [{"entry": encode(op.entry), "number": str(op.number)} for op in result.results]
+            results = [
+                {"entry": encode(op.entry), "number": str(op.number), "key": encode_key(op)} for op in result.results
+            ]
             return {"succeeded": result.succeeded, "results": results}
         case kvonce.ConsistentListing():
             return {"entries": encode(result.entries), "revision": str(result.revision)}
@@ -134,7 +142,8 @@ class Call:
             return self.invoke_session(clients[request["client"]], op, options)
         method = getattr(clients[request["client"]], op)
         if op in ("list", "list_consistent"):
-            return method(**options, **arguments(request, "prefix", "start", "end", "keys_only", "reverse"))
+            bounds = arguments(request, "prefix", "start", "start_after", "end")
+            return method(**options, **bounds, **arguments(request, "keys_only", "reverse"))
         if op == "watch":
             options |= arguments(request, "key", "prefix", "start", "end", "after", "listing", "reset")
             return self.follow(method(**options, **arguments(request, "heartbeat_ms", "progress")))

@@ -54,7 +54,7 @@ async def async_generator(attempt):
         ("transaction is empty", lambda c: c.txn()),
         ("then must be a list", lambda c: c.txn(then=Op.get("k"))),
         (r"compare\[0\] must be", lambda c: c.txn(compare=[Op.get("k")])),
-        ("op must be one of", lambda c: Compare.number("k", ">=", 1)),
+        ("op must be one of", lambda c: Compare.number("k", "==", 1)),
         ("version must be from 0", lambda c: Compare.version("k", "=", -1)),
         ("exclude each other", lambda c: c.once("c", "k", print, rerunnable=True, idempotency_window=3600)),
         ("rerunnable must be", lambda c: c.once("c", "k", print, rerunnable="no")),

@@ -178,10 +178,10 @@ export class Client {
   list(options?: ListOptions & { keysOnly?: false | undefined }): AsyncGenerator<Entry, void>;
   list(options: ListOptions): AsyncGenerator<KeyInfo, void>;
   async *list(options: ListOptions = {}): AsyncGenerator<KeyInfo, void> {
-    checkFields("options", options, [...CALL_OPTIONS, "prefix", "start", "end", "keysOnly", "reverse"]);
+    checkFields("options", options, [...CALL_OPTIONS, "prefix", "start", "startAfter", "end", "keysOnly", "reverse"]);
     const keysOnly = optional("keysOnly", options.keysOnly, checkBoolean) ?? false;
     const prefix = optional("prefix", options.prefix, queryValue);
-    const start = optional("start", options.start, queryValue);
+    const start = startOf(options);
     const end = optional("end", options.end, queryValue) ?? "";
     const reverse = optional("reverse", options.reverse, checkBoolean) ?? false;
     const fixed = { keys_only: keysOnly || undefined, reverse: reverse || undefined };
@@ -380,6 +380,17 @@ function policyOf(options: OnceOptions & { serializer?: unknown }, timeoutMs: nu
 
 function pathSegment(key: Data): string {
   return percentEncode(toKey("key", key));
+}
+
+/** Returns the first key of a listing as a query value. */
+function startOf(options: ListOptions): string | undefined {
+  const start = optional("start", options.start, queryValue);
+  const after = optional("startAfter", options.startAfter, queryValue);
+  if (after === undefined) return start;
+  if (start || options.reverse) {
+    throw invalid("startAfter cannot be combined with start or reverse; resume a reverse listing with end");
+  }
+  return `${after}%00`;
 }
 
 function queryValue(name: string, data: unknown): string {

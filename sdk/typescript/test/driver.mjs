@@ -56,8 +56,13 @@ function eventJson({ type, key, revision, entry }) {
   return { type, key: Buffer.from(key).toString("base64"), revision, entry: entryJson(entry) };
 }
 
+const keyJson = (key) => key && Buffer.from(key).toString("base64");
+
+const errorKeys = (error) => ({ key: keyJson(error.key), cause_key: keyJson(error.cause?.key) });
+
 function txnJson({ succeeded, results }) {
-  return { succeeded, results: results.map(({ entry, number }) => ({ entry: entryJson(entry), number })) };
+  const resultJson = ({ entry, number, key }) => ({ entry: entryJson(entry), number, key: keyJson(key) });
+  return { succeeded, results: results.map(resultJson) };
 }
 
 const receiptJson = (receipt) => ({ ...receipt, txn: receipt.txn && txnJson(receipt.txn) });
@@ -80,7 +85,7 @@ const operations = {
     client.compareAndSwap(r.key, r.expected, r.value, options("idempotencyKey", "ttlMs", "keepTtl")),
   async list(client, _, options) {
     const entries = [];
-    const listing = client.list(options("prefix", "start", "end", "keysOnly", "reverse"));
+    const listing = client.list(options("prefix", "start", "startAfter", "end", "keysOnly", "reverse"));
     for await (const entry of listing) entries.push(entryJson(entry));
     return entries;
   },
@@ -104,7 +109,7 @@ const operations = {
     return (await client.processBatch(r.consumer, r.items, options())).map(({ action, receipt, error }) => ({
       action,
       receipt: receipt && receiptJson(receipt),
-      error: error && pick(error, "message", "code", "outcome", "status", "action", "stopped"),
+      error: error && { ...pick(error, "message", "code", "outcome", "status", "action", "stopped"), ...errorKeys(error) },
     }));
   },
   once: (...args) => deliver("once", ...args),
@@ -206,6 +211,7 @@ async function serve(request) {
   } catch (error) {
     errors.set(call.id, error);
     const details = error instanceof KvonceError ? pick(error, "code", "outcome", "status", "action", "stopped") : {};
+    if (error instanceof KvonceError) Object.assign(details, errorKeys(error));
     if (error instanceof Declined) Object.assign(details, { message: error.result, replayed: error.replayed });
     const kind = errorKind(error, call);
     emit({ id: call.id, error: { kind, message: error.message, ...details, idempotency_key: error.idempotencyKey } });

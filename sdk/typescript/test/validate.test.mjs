@@ -44,7 +44,7 @@ test("other bad arguments are rejected with their cause before any request", asy
     [() => client.txn({ compare: [{ key: "k" }] }), /compare\[0\] must have exactly one of/],
     [() => client.txn({ compare: [{ key: "k", value: undefined }] }), /compare\[0\]\.value must be/],
     [() => client.txn({ compare: [{ key: "k", version: -1 }] }), /unsigned 64-bit/],
-    [() => client.txn({ compare: [{ key: "k", op: ">=", number: 1 }] }), /op must be one of/],
+    [() => client.txn({ compare: [{ key: "k", op: "==", number: 1 }] }), /op must be one of/],
     [() => client.txn({ then: [{ get: { key: "k" }, delete: { key: "k" } }] }), /exactly one of/],
     [() => client.txn({ else: [{ deleteRange: { start: "a" } }] }), /else\[0\]\.deleteRange\.end must be/],
     [() => client.once("c", "k", Promise.resolve()), /fn must be a function/],

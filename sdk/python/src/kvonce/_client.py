@@ -119,6 +119,7 @@ class Client:
         prefix: Data = "",
         *,
         start: Data = "",
+        start_after: Data | None = None,
         end: Data = "",
         keys_only: bool = False,
         reverse: bool = False,
@@ -126,9 +127,10 @@ class Client:
     ) -> Iterator[Entry]:
         """Iterate over the keys in [start, end), in key order or in reverse.
 
-        An empty `end` has no limit. Each page is a separate read with its own timeout.
+        `start_after` resumes after a key, in place of `start`. An empty `end` has no limit. Each page
+        is a separate read with its own timeout.
         """
-        return self._iterate(kv.Listing(self._cluster, prefix, start, end, keys_only, reverse, timeout))
+        return self._iterate(kv.Listing(self._cluster, prefix, start, start_after, end, keys_only, reverse, timeout))
 
     def list_consistent(
         self,

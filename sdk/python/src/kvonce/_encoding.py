@@ -106,6 +106,10 @@ def read_bytes(fields: Json, name: str) -> bytes:
     return base64.b64decode(read(fields, f"{name}_base64", str), validate=True)
 
 
+def read_optional_bytes(fields: Json, name: str) -> bytes | None:
+    return read_bytes(fields, name) if name in fields or f"{name}_base64" in fields else None
+
+
 def read(fields: object, name: str, kind: type[T]) -> T:
     """Return a field of a response. Raise ValueError if it is missing or has another type."""
     value = fields.get(name) if isinstance(fields, dict) else None

@@ -19,11 +19,14 @@ class KvonceError(Exception):
         action: What to do with the delivery of a message for which `once` failed.
         idempotency_key: The key with which to repeat a write. A session's write has none, and must not be repeated.
         retry_after: The number of seconds that the cluster suggests waiting, if any.
+        key: The key at which a transaction failed, if the cluster reported it. The error's text omits
+            it, because that can reach operators who may not read the key.
         stopped: Whether an operator has stopped the message.
         needs_dead_letter: Whether no retry can apply the message. Copy it to your broker's dead-letter
             target, and then acknowledge it, whatever `action` says.
     """
 
+    key: bytes | None = None
     stopped = False
 
     # The defaults let pickle rebuild an error from its message and attributes.

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Literal, Self, TypeVar, get_args
+from typing import Any, Literal, Self, TypeVar, get_args
 
 import httpx
 
@@ -13,6 +13,7 @@ from ._encoding import (
     bytes_field,
     dump_json,
     read,
+    read_optional_bytes,
     to_bytes,
     to_flag,
     to_integer,
@@ -24,7 +25,7 @@ from ._errors import KvonceError, invalid
 from ._lifetime import Lifetime
 
 T = TypeVar("T")
-Relation = Literal["=", "!=", "<", ">"]
+Relation = Literal["=", "!=", "<", "<=", ">", ">="]
 
 
 @dataclass(frozen=True)
@@ -66,7 +67,7 @@ class Compare:
     @classmethod
     def _build(cls, key: Data, op: Relation, target: Json) -> Self:
         if op not in get_args(Relation):
-            raise invalid(f"op must be one of =, !=, < and >, not {op!r}")
+            raise invalid(f"op must be one of =, !=, <, <=, > and >=, not {op!r}")
         return cls(_key_field(key) | {"op": op} | target)
 
 
@@ -98,6 +99,16 @@ class Op:
                 raise invalid("keep_ttl cannot be combined with ttl or ephemeral")
             expiry["keep_ttl"] = True
         return cls({"put": _key_field(key) | _data_field("value", value) | expiry})
+
+    @classmethod
+    def put_next(cls, prefix: Data, value: Data, *, ttl: Duration | None = None) -> Self:
+        """Create a key that sorts after the prefix's earlier ones, and return it as the result's `key`.
+
+        The prefix must end in "/". If another of its keys sorts after the new one, the whole
+        transaction fails with LATER_KEY_EXISTS.
+        """
+        expiry: Json = {} if ttl is None else {"ttl_ms": to_milliseconds("ttl", ttl)}
+        return cls({"put_next": _prefix_field(prefix) | _data_field("value", value) | expiry})
 
     @classmethod
     def refresh(cls, key: Data, ttl: Duration) -> Self:
@@ -140,12 +151,23 @@ class OpResult:
         number: The sum of `increment`, or 1 if `refresh` found its key.
         deleted: The number of keys that `delete` or `delete_range` removed.
         length: The size of the value after `append`.
+        key: The key that `put_next` created.
     """
 
     entry: Entry | None
     number: int
     deleted: int
     length: int
+    key: bytes | None = None
+
+
+def _restore_result(result: OpResult, state: list[Any]) -> None:
+    """Let __init__ supply the fields that an earlier release's pickle lacks."""
+    OpResult.__init__(result, *state)
+
+
+# Before Python 3.11.4, `dataclass` replaces a __setstate__ that the class defines.
+OpResult.__setstate__ = _restore_result  # type: ignore[attr-defined]
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,7 +255,8 @@ def read_txn(fields: Json) -> TxnResult:
 
 def _parse_result(fields: Json) -> OpResult:
     number, deleted, length = (read(fields, name, int) for name in ("number", "deleted", "length"))
-    return OpResult(parse_entry(fields["previous"]) if "previous" in fields else None, number, deleted, length)
+    entry = parse_entry(fields["previous"]) if "previous" in fields else None
+    return OpResult(entry, number, deleted, length, read_optional_bytes(fields, "key"))
 
 
 def _to_list(name: str, items: object, kind: type[T]) -> list[T]:
@@ -248,6 +271,13 @@ def _to_list(name: str, items: object, kind: type[T]) -> list[T]:
 
 def _key_field(key: Data) -> Json:
     return bytes_field("key", to_key("key", key))
+
+
+def _prefix_field(prefix: Data) -> Json:
+    encoded = to_bytes("prefix", prefix)
+    if not encoded.endswith(b"/"):
+        raise invalid('the prefix of put_next must end in "/"')
+    return bytes_field("prefix", encoded)
 
 
 def _data_field(name: str, data: Data) -> Json:

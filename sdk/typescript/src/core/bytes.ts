@@ -65,6 +65,10 @@ export function readBytes(object: JsonObject, name: string): Uint8Array {
   throw new TypeError(`${name} is missing`);
 }
 
+export function readOptionalBytes(object: JsonObject, name: string): Uint8Array | undefined {
+  return typeof (object[name] ?? object[`${name}_base64`]) === "string" ? readBytes(object, name) : undefined;
+}
+
 function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 }

@@ -14,6 +14,7 @@ export interface ErrorDetails {
   action?: Action | undefined;
   idempotencyKey?: string | undefined;
   retryAfterMs?: number | undefined;
+  key?: Uint8Array | undefined;
   stopped?: boolean | undefined;
   needsDeadLetter?: boolean | undefined;
   cause?: unknown;
@@ -35,6 +36,11 @@ export class KvonceError extends Error {
   readonly idempotencyKey: string | undefined;
   /** The delay that the cluster suggests before the next call. */
   readonly retryAfterMs: number | undefined;
+  /**
+   * The key at which a transaction failed, if the cluster reported it. It is neither in the message nor
+   * enumerable, because a logged error can reach operators who may not read the key.
+   */
+  declare readonly key?: Uint8Array;
   /** Whether an operator has stopped the message. */
   readonly stopped: boolean;
   /**
@@ -51,6 +57,7 @@ export class KvonceError extends Error {
     this.action = details.action ?? "retry";
     this.idempotencyKey = details.idempotencyKey;
     this.retryAfterMs = details.retryAfterMs;
+    if (details.key) Object.defineProperty(this, "key", { value: details.key });
     this.stopped = details.stopped ?? false;
     this.needsDeadLetter = details.needsDeadLetter ?? (this.action === "dead_letter" || this.code === "UNCERTAIN");
   }

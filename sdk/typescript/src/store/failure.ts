@@ -1,5 +1,6 @@
 // Classifies failed HTTP attempts, and merges them into the error of the whole call.
 
+import { readOptionalBytes } from "../core/bytes.js";
 import { type Action, type ErrorDetails, errorFor, type KvonceError, messageOf, type Outcome } from "../core/errors.js";
 import { type JsonObject, parseObject } from "../core/json.js";
 
@@ -25,7 +26,8 @@ const UNTRUSTED_CA = /^UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)|SELF_SIGNED/;
 const TLS_REQUIRED = /This port requires HTTPS|HTTP request to an HTTPS server/;
 
 /** How a node, or the older leader of a newer one, rejects an operation that a later version added. */
-const UNKNOWN_OPERATION = /has an unknown field|unknown query parameter|is of an unknown kind/;
+const UNKNOWN_OPERATION =
+  /has an unknown field|unknown query parameter|is of an unknown kind|\.op must be one of !=, <, =, >$/;
 const TOO_OLD = "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level";
 
 function withRemedy(problem: JsonObject): JsonObject {
@@ -53,6 +55,7 @@ export function problemFailure(problem: JsonObject, status: number): Failure | u
     status,
     action: ACTIONS.find((known) => known === problem.action),
     retryAfterMs: typeof retryAfterMs === "number" ? retryAfterMs : undefined,
+    key: readOptionalBytes(problem, "key"),
     stopped: problem.stopped === true,
     retry: temporary ? "anywhere" : "nowhere",
   };

@@ -46,6 +46,8 @@ export interface ListOptions extends CallOptions {
   prefix?: Data | undefined;
   /** The first key, inclusive. */
   start?: Data | undefined;
+  /** Resumes after this key, in place of `start`. It cannot be combined with `reverse`. */
+  startAfter?: Data | undefined;
   /** The end of the range, exclusive. An empty end has no limit. */
   end?: Data | undefined;
   /** Starts with the last key. The bounds stay the same. */

@@ -45,8 +45,8 @@ export function asKvonceError(error: unknown): KvonceError {
 }
 
 export function withOutcome(error: KvonceError, outcome: Outcome, message = error.message): KvonceError {
-  const { code, status, retryAfterMs, cause } = error;
-  const details = { code, status, retryAfterMs, cause, outcome };
+  const { code, status, retryAfterMs, key, cause } = error;
+  const details = { code, status, retryAfterMs, key, cause, outcome };
   return outcome === "applied" ? new ResultUnavailableError(message, details) : errorFor(message, details);
 }
 

@@ -1,7 +1,7 @@
 // Transactions: their types, and their conversion to and from the JSON of the HTTP API.
 // Defaults are explicit, as in the Python client: an idempotency key identifies one JSON value.
 
-import { bytesField, type Data, toBytes, toKey } from "../core/bytes.js";
+import { bytesField, type Data, readOptionalBytes, toBytes, toKey } from "../core/bytes.js";
 import { invalid, KvonceError } from "../core/errors.js";
 import { asObject, type JsonObject, readBoolean, readInteger, readObjects } from "../core/json.js";
 import {
@@ -19,7 +19,7 @@ import type { Lifetime } from "./lifetime.js";
 /** A 64-bit integer. A number must be a safe integer. */
 export type Integer = bigint | number;
 
-export type Relation = "=" | "!=" | "<" | ">";
+export type Relation = "=" | "!=" | "<" | "<=" | ">" | ">=";
 
 /** Compares one attribute of a key. `op` defaults to `=`. */
 export type Compare =
@@ -37,6 +37,12 @@ export type Operation =
   | { put: { key: Data; value: Data; ephemeral: boolean } }
   /** Keeps the key's expiry and owner. A missing key fails the transaction with `NOT_FOUND`. */
   | { put: { key: Data; value: Data; keepTtl: boolean } }
+  /**
+   * Creates a key that sorts after the prefix's earlier ones, and returns it as the result's `key`.
+   * The prefix must end in "/". If another of its keys sorts after the new one, the whole transaction
+   * fails with `LATER_KEY_EXISTS`.
+   */
+  | { putNext: { prefix: Data; value: Data; ttlMs?: number | undefined } }
   /** Like `Client.refresh`, but a missing key only makes the result's `number` 0. */
   | { refresh: { key: Data; ttlMs: number } }
   /** Fails the whole transaction with LockLostError unless this `Lock.key` holds its lock. */
@@ -70,6 +76,8 @@ export interface OperationResult {
   deleted?: number;
   /** For `append`: the new length of the value in bytes. */
   length?: number;
+  /** For `putNext`: the key that it created. */
+  key?: Uint8Array;
 }
 
 export interface TxnResult {
@@ -88,6 +96,12 @@ export type EncodedTxn = Record<"compare" | "then" | "else", JsonObject[]>;
 type FieldEncoder = (path: string, value: unknown) => JsonObject;
 
 const key: FieldEncoder = (path, value) => bytesField("key", toKey(path, value));
+
+const prefix: FieldEncoder = (path, value) => {
+  const bytes = toBytes(path, value);
+  if (bytes.at(-1) !== "/".charCodeAt(0)) throw invalid(`${path} must end in "/"`);
+  return bytesField("prefix", bytes);
+};
 
 const ephemeral: FieldEncoder = (path, value) => (optional(path, value, checkBoolean) ? { ephemeral: true } : {});
 
@@ -126,6 +140,8 @@ function put(path: string, value: unknown): JsonObject {
   return json;
 }
 
+const RELATIONS: readonly Relation[] = ["=", "!=", "<", "<=", ">", ">="];
+
 const TARGETS: Record<string, FieldEncoder> = {
   value: data("value"),
   number: required("number", checkInt64),
@@ -138,6 +154,7 @@ const TARGETS: Record<string, FieldEncoder> = {
 const OPERATIONS: Record<string, FieldEncoder> = {
   get: operation("get", { key }),
   put,
+  putNext: operation("put_next", { prefix, value: data("value"), ttlMs: omittable("ttl_ms", checkDuration) }),
   checkLock: operation("check_lock", { key }),
   delete: operation("delete", { key }),
   increment: operation("increment", { key, by: omittable("by", checkInt64, 1n), min: omittable("min", checkInt64) }),
@@ -199,7 +216,7 @@ function encodeCompare(path: string, compare: unknown): JsonObject {
 }
 
 function checkRelation(path: string, op: unknown): unknown {
-  if (op !== "=" && op !== "!=" && op !== "<" && op !== ">") throw invalid(`${path} must be one of =, !=, <, >`);
+  if (!RELATIONS.some((known) => known === op)) throw invalid(`${path} must be one of ${RELATIONS.join(", ")}`);
   return op;
 }
 
@@ -216,7 +233,7 @@ function encodeOneOf(path: string, fields: JsonObject, choices: Record<string, F
   return encode(`${path}.${name}`, fields[name]);
 }
 
-/** Without the transaction, which a duplicate does not know, every field of a result is set. */
+/** Without the transaction, which a duplicate does not know, every field but `key` is always set. */
 export function decodeTxnResult(txn: EncodedTxn | undefined, json: JsonObject): TxnResult {
   const succeeded = readBoolean(json, "succeeded");
   const results = readObjects(json, "ops");
@@ -231,7 +248,9 @@ export function decodeTxnResult(txn: EncodedTxn | undefined, json: JsonObject): 
 const EVERY_KIND = { get: {}, increment: {}, append: {}, delete: {} };
 
 function decodeOperationResult(op: JsonObject, json: JsonObject): OperationResult {
+  const created = readOptionalBytes(json, "key");
   return {
+    ...(created && { key: created }),
     ...("get" in op && { entry: json.previous === undefined ? undefined : new Entry(asObject(json.previous)) }),
     ...(("increment" in op || "refresh" in op) && { number: readInteger(json, "number") }),
     ...("append" in op && { length: Number(readInteger(json, "length")) }),

@@ -184,7 +184,9 @@ class History(Generic[T]):
         """Make the outcome unknown if an earlier attempt may have been applied despite the error."""
         if self.maybe_applied and not self._is_recorded(problem):
             message = f"an earlier attempt may have been applied, and its retry failed: {problem.message}"
-            return OutcomeUnknownError(message, problem.code, status=problem.status)
+            unknown = OutcomeUnknownError(message, problem.code, status=problem.status)
+            unknown.key = problem.key
+            return unknown
         return problem
 
     def give_up(self) -> KvonceError:

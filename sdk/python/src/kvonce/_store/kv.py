@@ -20,7 +20,7 @@ from .._encoding import (
     to_milliseconds,
 )
 from .._entry import Entry, parse_entry
-from .._errors import KvonceError, Outcome
+from .._errors import KvonceError, Outcome, invalid
 from .._txn import Compare, Op, TxnResult, check_refreshed, encode_txn, expecting, parse_txn
 from .cluster import Cluster, Request
 from .flow import Flow
@@ -48,6 +48,7 @@ class Listing:
         cluster: Cluster,
         prefix: Data,
         start: Data,
+        start_after: Data | None,
         end: Data,
         keys_only: bool,
         reverse: bool,
@@ -60,6 +61,10 @@ class Listing:
         self._end = to_bytes("end", end)
         self._keys_only = to_flag("keys_only", keys_only)
         self._reverse = to_flag("reverse", reverse)
+        if start_after is not None:
+            if self._start or self._reverse:
+                raise invalid("start_after cannot be combined with start or reverse; resume a reverse listing with end")
+            self._start = to_bytes("start_after", start_after) + b"\0"
         self._reverse_limit = _REVERSE_GROWTH
         self._timeout = cluster.timeout_or_default(timeout)
 

@@ -7,7 +7,7 @@ from typing import get_args
 import httpx
 
 from .. import _errors as errors
-from .._encoding import Json, read
+from .._encoding import Json, read, read_optional_bytes
 from .._errors import Action, KvonceError, Outcome
 
 # Generated from internal/wire/codes/table.go by `go generate ./...`. Do not edit this list.
@@ -30,7 +30,9 @@ _CLASSES_BY_STATUS: dict[int, type[KvonceError]] = {
     503: errors.UnavailableError,
 }
 # How a node, or the older leader of a newer one, rejects an operation that a later version added.
-_UNKNOWN_OPERATION = re.compile("has an unknown field|unknown query parameter|is of an unknown kind")
+_UNKNOWN_OPERATION = re.compile(
+    r"has an unknown field|unknown query parameter|is of an unknown kind|\.op must be one of !=, <, =, >$"
+)
 _TOO_OLD = "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level"
 
 
@@ -56,6 +58,7 @@ def read_problem(fields: Json, status: int) -> KvonceError:
         action=action,
         retry_after=delay / 1000 if isinstance(delay, int) else None,
     )
+    error.key = read_optional_bytes(fields, "key")
     error.stopped = fields.get("stopped") is True
     return error
 

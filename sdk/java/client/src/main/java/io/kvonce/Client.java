@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.net.http.HttpResponse;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -119,6 +120,17 @@ public final class Client implements AutoCloseable {
     public Stream<Entry> list(byte[] prefix, byte[] start, boolean keysOnly) {
         String query = "/v1/kv?prefix=" + Bytes.escape(prefix) + "&keys_only=" + (keysOnly ? 1 : 0) + "&start=";
         return pages(query + Bytes.escape(start), page -> query + page.lastKey() + "%00");
+    }
+
+    /** Like {@link #list(String)}, but resumes after a key. An empty key precedes all others. */
+    public Stream<Entry> listAfter(String prefix, String key) {
+        return listAfter(Bytes.utf8("prefix", prefix), Bytes.utf8("key", key), false);
+    }
+
+    /** Like {@link #listAfter(String, String)}, optionally without the values. */
+    public Stream<Entry> listAfter(byte[] prefix, byte[] key, boolean keysOnly) {
+        byte[] successor = Arrays.copyOf(key, key.length + 1); // the key and a zero byte
+        return list(prefix, successor, keysOnly);
     }
 
     /** Like {@link #list(String)}, from the last key to the first. */

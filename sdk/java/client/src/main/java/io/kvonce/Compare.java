@@ -8,7 +8,7 @@ public final class Compare {
 
     /** How the stored value must relate to the given one. */
     public enum Relation {
-        EQUAL("="), NOT_EQUAL("!="), LESS("<"), GREATER(">");
+        EQUAL("="), NOT_EQUAL("!="), LESS("<"), GREATER(">"), LESS_OR_EQUAL("<="), GREATER_OR_EQUAL(">=");
 
         final String symbol;
 

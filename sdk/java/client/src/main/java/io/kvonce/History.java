@@ -22,8 +22,8 @@ final class History<T> {
             Pattern.compile("This port requires HTTPS|HTTP request to an HTTPS server");
     private static final Pattern TLS_REJECTED = Pattern.compile("certificate|unknown_ca|protocol_version|plaintext");
     /** How a node, or the older leader of a newer one, rejects an operation that a later version added. */
-    private static final Pattern UNKNOWN_OPERATION =
-            Pattern.compile("has an unknown field|unknown query parameter|is of an unknown kind");
+    private static final Pattern UNKNOWN_OPERATION = Pattern.compile(
+            "has an unknown field|unknown query parameter|is of an unknown kind|\\.op must be one of !=, <, =, >$");
     private static final String TOO_OLD =
             "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level";
 
@@ -89,7 +89,9 @@ final class History<T> {
     KvonceException qualify(KvonceException error) {
         if (maybeApplied && !holdsForEveryAttempt(error)) {
             String text = "an earlier attempt may have been applied, and its retry failed: " + error.detail();
-            return KvonceException.unknown(error.code(), text, error.getCause()).withStatus(error.status);
+            KvonceException unknown = KvonceException.unknown(error.code(), text, error.getCause());
+            unknown.key = error.key;
+            return unknown.withStatus(error.status);
         }
         return error;
     }
@@ -174,6 +176,7 @@ final class History<T> {
         }
         KvonceException error = new KvonceException(code, named(json.string("outcome"), Outcome.UNKNOWN),
                 named(json.get("action"), Action.RETRY), detail, null);
+        error.key = json.optionalBytes("key");
         error.stopped = json.flag("stopped");
         error.retryAfter = Duration.ofMillis(json.has("retry_after_ms") ? json.number("retry_after_ms") : 0);
         return error;

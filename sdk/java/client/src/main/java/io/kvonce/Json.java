@@ -94,6 +94,10 @@ final class Json {
         return has(name) ? string(name).getBytes(UTF_8) : Bytes.EMPTY;
     }
 
+    byte @Nullable [] optionalBytes(String name) {
+        return has(name) || has(name + "_base64") ? bytes(name) : null;
+    }
+
     Map<String, String> strings() {
         return fields.keySet().stream().map(String::valueOf).collect(Collectors.toMap(name -> name, this::string));
     }

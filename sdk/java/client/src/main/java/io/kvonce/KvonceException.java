@@ -19,6 +19,7 @@ public final class KvonceException extends RuntimeException {
     boolean stopped;
     Duration retryAfter = Duration.ZERO;
     @Nullable String idempotencyKey;
+    byte @Nullable [] key;
     transient @Nullable SessionWrite write;
 
     /** Creates an exception, as an integration or a test double may need to. */
@@ -86,6 +87,14 @@ public final class KvonceException extends RuntimeException {
         return idempotencyKey;
     }
 
+    /**
+     * Returns the key at which a transaction failed, or null if the cluster reported none. The message
+     * omits it, because that can reach operators who may not read the key.
+     */
+    public byte @Nullable [] key() {
+        return key == null ? null : key.clone();
+    }
+
     boolean is(String... codes) {
         return List.of(codes).contains(code);
     }
@@ -98,6 +107,7 @@ public final class KvonceException extends RuntimeException {
     KvonceException restate(Outcome newOutcome, String prefix) {
         KvonceException copy = new KvonceException(code, newOutcome, action, prefix + detail(), getCause());
         copy.retryAfter = retryAfter;
+        copy.key = key;
         return copy.withStatus(status);
     }
 
@@ -112,7 +122,7 @@ public final class KvonceException extends RuntimeException {
 
     @Override
     public String getMessage() {
-        String key = idempotencyKey == null ? "" : ", idempotency key " + idempotencyKey;
-        return detail() + " (" + code + ", outcome " + outcome.name().toLowerCase(Locale.ROOT) + key + ")";
+        String suffix = idempotencyKey == null ? "" : ", idempotency key " + idempotencyKey;
+        return detail() + " (" + code + ", outcome " + outcome.name().toLowerCase(Locale.ROOT) + suffix + ")";
     }
 }

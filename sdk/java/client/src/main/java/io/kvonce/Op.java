@@ -14,11 +14,12 @@ public final class Op {
      * @param number the sum of {@code increment}, or 1 if {@code refresh} found its key
      * @param deleted the number of keys that {@code delete} or {@code deleteRange} removed
      * @param length the size of the value after {@code append}
+     * @param key the key that {@code putNext} created
      */
-    public record Result(@Nullable Entry entry, long number, long deleted, long length) {
+    public record Result(@Nullable Entry entry, long number, long deleted, long length, byte @Nullable [] key) {
         static Result read(Json json) {
             return new Result(json.has("previous") ? Entry.read(json.object("previous")) : null,
-                    json.number("number"), json.number("deleted"), json.number("length"));
+                    json.number("number"), json.number("deleted"), json.number("length"), json.optionalBytes("key"));
         }
 
         /** Throws the error of a single refresh whose key is missing. */
@@ -75,6 +76,24 @@ public final class Op {
     /** Like {@link #putKeepTtl(String, String)}, for a binary key. */
     public static Op putKeepTtl(byte[] key, byte[] value) {
         return new Op("put", keyed(key).putBytes("value", value).put("keep_ttl", true));
+    }
+
+    /**
+     * Creates a key that sorts after the prefix's earlier ones, and returns it as the result's key.
+     * The prefix must end in "/". If another of its keys sorts after the new one, the whole
+     * transaction fails with {@code LATER_KEY_EXISTS}.
+     */
+    public static Op putNext(String prefix, String value) {
+        return putNext(Bytes.utf8("prefix", prefix), Bytes.utf8("value", value), null);
+    }
+
+    /** Like {@link #putNext(String, String)}, with an optional TTL. */
+    public static Op putNext(byte[] prefix, byte[] value, @Nullable Duration ttl) {
+        if (prefix.length == 0 || prefix[prefix.length - 1] != '/') {
+            throw KvonceException.invalid("the prefix of putNext must end in \"/\"");
+        }
+        Json operands = new Json().putBytes("prefix", prefix).putBytes("value", value);
+        return new Op("put_next", ttl == null ? operands : operands.put("ttl_ms", Durations.millis("ttl", ttl)));
     }
 
     /** Like {@link Client#refresh}, but a missing key only makes the result's number 0. */

@@ -76,6 +76,15 @@ class ClientTest {
     }
 
     @Test
+    void errorKeepsItsKeyOutOfItsText() {
+        replies.put("process/c/m", () -> "409 {'code':'LATER_KEY_EXISTS','outcome':'not_applied','key':'log/secret'}");
+        Txn txn = Txn.of(Op.putNext("log/", "value"));
+        KvonceException error = assertThrows(KvonceException.class, () -> client.process("c", MESSAGE, txn));
+        assertEquals("log/secret", new String(error.key(), UTF_8));
+        assertFalse(error.toString().contains("secret"));
+    }
+
+    @Test
     void nestedNotSentSpeaksOnlyForItsOwnMessage() {
         NotSent reused = new NotSent("refused");
         for (String inner : List.of("first", "second")) {

@@ -78,7 +78,8 @@ final class Driver extends Thread {
             json.put("code", e.code()).put("status", e.status()).put("stopped", e.stopped())
                     .put("outcome", e.outcome().name().toLowerCase(Locale.ROOT))
                     .put("action", e.action().name().toLowerCase(Locale.ROOT))
-                    .put("idempotency_key", e.idempotencyKey());
+                    .put("idempotency_key", e.idempotencyKey()).put("key", encodeKey(e.key()))
+                    .put("cause_key", e.getCause() instanceof KvonceException cause ? encodeKey(cause.key()) : null);
         }
         return json.put("kind", error == raised ? "handler" : kind);
     }
@@ -197,6 +198,9 @@ final class Driver extends Thread {
         if (r.flag("reverse")) {
             return client.listReverse(data(r, "prefix"), data(r, "start"), data(r, "end"), r.flag("keys_only"));
         }
+        if (r.has("start_after")) {
+            return client.listAfter(data(r, "prefix"), data(r, "start_after"), r.flag("keys_only"));
+        }
         return client.list(data(r, "prefix"), data(r, "start"), r.flag("keys_only"));
     }
 
@@ -265,7 +269,9 @@ final class Driver extends Thread {
     private static Compare compare(Json json) {
         Compare.Key key = Compare.key(data(json, "key"));
         Compare.Relation relation = Map.of("=", Compare.Relation.EQUAL, "!=", Compare.Relation.NOT_EQUAL,
-                "<", Compare.Relation.LESS, ">", Compare.Relation.GREATER).get(Objects.toString(json.get("op"), "="));
+                "<", Compare.Relation.LESS, "<=", Compare.Relation.LESS_OR_EQUAL,
+                ">", Compare.Relation.GREATER, ">=", Compare.Relation.GREATER_OR_EQUAL)
+                .get(Objects.toString(json.get("op"), "="));
         String name = oneOf(json, "exists", "value", "number", "version", "create_revision", "mod_revision");
         return switch (name) {
             case "exists" -> key.exists(json.flag(name));
@@ -278,13 +284,14 @@ final class Driver extends Thread {
     }
 
     private static Op op(Json json) {
-        String name = oneOf(json, "get", "put", "refresh", "delete", "increment", "append", "delete_range");
+        String name = oneOf(json, "get", "put", "put_next", "refresh", "delete", "increment", "append", "delete_range");
         Json o = json.object(name);
         return switch (name) {
             case "get" -> Op.get(data(o, "key"));
             case "put" -> o.flag("ephemeral") ? Op.putEphemeral(data(o, "key"), data(o, "value"))
                     : o.flag("keep_ttl") ? Op.putKeepTtl(data(o, "key"), data(o, "value"))
                     : Op.put(data(o, "key"), data(o, "value"), duration(o, "ttl_ms"));
+            case "put_next" -> Op.putNext(data(o, "prefix"), data(o, "value"), duration(o, "ttl_ms"));
             case "refresh" -> Op.refresh(data(o, "key"), duration(o, "ttl_ms"));
             case "delete" -> Op.delete(data(o, "key"));
             case "increment" -> Op.increment(data(o, "key"), integer(o, "by", 1L), integer(o, "min", null));
@@ -324,7 +331,12 @@ final class Driver extends Thread {
 
     private static Json encode(Txn.Result txn) {
         return txn == null ? null : Json.of("succeeded", txn.succeeded()).put("results", txn.results().stream()
-                .map(op -> Json.of("entry", encode(op.entry())).put("number", "" + op.number())).toList());
+                .map(op -> Json.of("entry", encode(op.entry())).put("number", "" + op.number())
+                        .put("key", encodeKey(op.key()))).toList());
+    }
+
+    private static String encodeKey(byte[] key) {
+        return key == null ? null : Base64.getEncoder().encodeToString(key);
     }
 
     private static Json encode(Entry entry) {

@@ -11,13 +11,14 @@ import (
 
 const tooOld = "a node is too old for this operation"
 
-// unknownOperations holds the ways in which a node rejects what a later version has added. The second
-// comes from the older leader of a node that knows the operation.
+// unknownOperations holds the ways in which a node rejects what a later version has added. The kind
+// and the forwarded relation come from the older leader of a node that knows the operation.
 var unknownOperations = map[string]string{
-	"field":     `then[0] has an unknown field "future"; valid fields: put`,
-	"kind":      "then_ops[0] is of an unknown kind",
-	"relation":  "compare[0].op must be one of !=, <, =, >",
-	"parameter": `unknown query parameter "future"; this route accepts []`,
+	"field":              `then[0] has an unknown field "future"; valid fields: put`,
+	"kind":               "then_ops[0] is of an unknown kind",
+	"relation":           "compare[0].op must be one of !=, <, =, >",
+	"forwarded relation": "compare.relation is 6, must be 1 to 4",
+	"parameter":          `unknown query parameter "future"; this route accepts []`,
 }
 
 func invalidArgument(detail string) fault {

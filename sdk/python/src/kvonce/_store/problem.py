@@ -31,7 +31,8 @@ _CLASSES_BY_STATUS: dict[int, type[KvonceError]] = {
 }
 # How a node, or the older leader of a newer one, rejects an operation that a later version added.
 _UNKNOWN_OPERATION = re.compile(
-    r"has an unknown field|unknown query parameter|is of an unknown kind|\.op must be one of !=, <, =, >$"
+    "has an unknown field|unknown query parameter|is of an unknown kind"
+    r"|\.op must be one of !=, <, =, >$|\.relation is \d+, must be"
 )
 _TOO_OLD = "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level"
 

@@ -23,7 +23,8 @@ final class History<T> {
     private static final Pattern TLS_REJECTED = Pattern.compile("certificate|unknown_ca|protocol_version|plaintext");
     /** How a node, or the older leader of a newer one, rejects an operation that a later version added. */
     private static final Pattern UNKNOWN_OPERATION = Pattern.compile(
-            "has an unknown field|unknown query parameter|is of an unknown kind|\\.op must be one of !=, <, =, >$");
+            "has an unknown field|unknown query parameter|is of an unknown kind"
+                    + "|\\.op must be one of !=, <, =, >$|\\.relation is \\d+, must be");
     private static final String TOO_OLD =
             "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level";
 

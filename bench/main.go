@@ -7,6 +7,7 @@
 //	go run -C bench . uneven  # failover with slow followers: the last release
 //	go run -C bench . fleet   # faults and overload with many clients: etcd and the last release
 //	go run -C bench . import  # importing and exporting keys: batches
+//	go run -C bench . ledger  # transfers with entries in commit order: a read first, and etcd
 //	go run -C bench .         # keys, watches, locks and failover: etcd
 package main
 
@@ -83,6 +84,8 @@ func parseCommand(args []string) (command, error) {
 		return parseForward(flags)
 	case "import":
 		return parseImport(flags)
+	case "ledger":
+		return parseLedger(flags)
 	case "uneven":
 		return parseUneven(flags)
 	}
@@ -115,6 +118,7 @@ func parseOptions() (o options) {
 			"  bench uneven [flags]  measure failover with slow followers; see bench uneven -help\n" +
 			"  bench fleet [flags]   measure faults and overload with many clients; see bench fleet -help\n" +
 			"  bench import [flags]  compare an import and an export with batches; see bench import -help\n" +
+			"  bench ledger [flags]  compare put_next with a read first and with etcd; see bench ledger -help\n" +
 			"  bench [flags]         compare keys, watches, locks and failover with etcd\n\nFlags:")
 		flag.PrintDefaults()
 	}

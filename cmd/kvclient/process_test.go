@@ -154,6 +154,7 @@ func TestCommandsOnACluster(t *testing.T) {
 	require.Equal(t, largeValue, b.run("", "get", "large").stdout)
 	require.Contains(t, b.run("", "get", "session", "-o", "json").stdout, `"ttl_ms":`)
 	b.checkIncrementWithMinimum()
+	b.checkLedger()
 	b.checkExpiryCommands()
 	b.checkReverseList()
 	b.checkReadsUseGivenNode(c)
@@ -178,6 +179,27 @@ func (b *binary) checkIncrementWithMinimum() {
 	const sell = `{"compare":[{"key":"stock","op":">","number":10}],"then":[{"increment":{"key":"stock","by":-10,"min":0}}]}`
 	require.Equal(b.t, exitRejected, b.run(sell, "txn").code)
 	require.Equal(b.t, "5", b.run("", "get", "stock").stdout)
+}
+
+// checkLedger checks that put_next prints its keys, that a listing resumes after one, and that an
+// error reports its key.
+func (b *binary) checkLedger() {
+	b.t.Helper()
+	const entry = `{"put_next":{"prefix":"log/","value":"v"}}`
+	const threeEntries = `{"compare":[{"key":"none","op":">=","number":0}],"then":[` + entry + "," + entry + "," + entry + `]}`
+	keys := strings.Fields(b.run(threeEntries, "txn").stdout)[1:]
+	require.Len(b.t, keys, 3)
+	require.Equal(b.t, keys[2]+"\n", b.run("", "list", "log/", "--after", keys[1]).stdout)
+	require.Equal(b.t, keys[2]+"\n", b.run("", "list", "log/", "--after", keys[1], "--consistent").stdout)
+	require.Equal(b.t, keys[0]+"\n", b.run("", "list", "log/", "--after", keys[1], "--reverse").stdout)
+	require.Equal(b.t, exitUsage, b.run("", "list", "log/", "--after", strings.TrimPrefix(keys[1], "log/")).code)
+	require.Regexp(b.t, `"key":"log/.{26}"`, b.run(threeEntries, "inbox", "process", "log", "m", "-o", "json").stdout)
+
+	b.mustRun("", "put", "log/summary", "v")
+	r := b.run(threeEntries, "txn")
+	require.Equal(b.t, exitRejected, r.code)
+	require.Regexp(b.t, "LATER_KEY_EXISTS.*\nkvclient: the key is log/summary\n", r.stderr)
+	require.Contains(b.t, b.run(threeEntries, "txn", "-o", "json").stderr, `"key":"log/summary"`)
 }
 
 func (b *binary) checkExpiryCommands() {

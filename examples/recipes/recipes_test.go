@@ -44,6 +44,7 @@ func TestRecipes(t *testing.T) {
 	t.Run("an expired claim cannot change its successor's key", s.expiredClaim)
 	t.Run("the newest key is the last", s.newest)
 	t.Run("racing first increments all count", s.racingIncrements)
+	t.Run("a debit and a decline are final", s.debits)
 	t.Run("a busy counter expires", s.busyCounter)
 	t.Run("clocks and time zones differ", s.differentClocks)
 	t.Run("a failed run is retried", s.failedRun)

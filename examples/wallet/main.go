@@ -1,0 +1,62 @@
+// Command wallet moves money between accounts exactly once, and keeps the history of each account.
+// See docs/store/ledger.md.
+//
+//	wallet serve              # serves HTTP on LISTEN
+//	wallet export -keep 720h  # copies new entries to SQLite, and deletes old ones from the cluster
+//
+// For another cluster than that of "kvnode local", set KVONCE_ENDPOINTS to its client addresses.
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"log"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/kvonce/kvonce/client"
+)
+
+var errUsage = errors.New("usage: wallet serve | wallet export [-keep DURATION]")
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(args []string) error {
+	if len(args) == 0 {
+		return errUsage
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	switch args[0] {
+	case "serve":
+		return serve(ctx)
+	case "export":
+		flags := flag.NewFlagSet("wallet export", flag.ExitOnError)
+		keep := flags.Duration("keep", 30*24*time.Hour, "how long an entry stays in the cluster")
+		_ = flags.Parse(args[1:]) // exits on an error
+		return export(ctx, time.Now().Add(-*keep))
+	}
+	return errUsage
+}
+
+func connect(ctx context.Context, options ...client.Option) (*client.Client, error) {
+	endpoints := cmp.Or(os.Getenv("KVONCE_ENDPOINTS"), "127.0.0.1:4101,127.0.0.1:4102,127.0.0.1:4103")
+	return client.Open(ctx, append(options, client.WithEndpoints(endpoints))...)
+}
+
+// disconnect uses a context of its own, because a signal may have cancelled that of the program.
+func disconnect(c *client.Client) {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	if err := c.Close(ctx); err != nil {
+		log.Print(err)
+	}
+}

@@ -115,8 +115,11 @@ func TestG1OrphanedWriteIsNeverSentAgain(t *testing.T) {
 func TestG4InvalidRetryOfALabeledWriteIsNotReportedAsFailed(t *testing.T) {
 	ctx := testCtx(t)
 	retries := map[string]func(Commands) error{
-		"negative TTL":      func(c Commands) error { return err1(c.Put(ctx, "k", nil, TTL(-time.Second))) },
-		"fenced":            func(c Commands) error { return err1(c.Fenced("lock").Put(ctx, "k", nil, TTL(-time.Second))) },
+		"negative TTL": func(c Commands) error { return err1(c.Put(ctx, "k", nil, TTL(-time.Second))) },
+		"fenced":       func(c Commands) error { return err1(c.Fenced("lock").Put(ctx, "k", nil, TTL(-time.Second))) },
+		"transaction": func(c Commands) error {
+			return err1(c.Txn().Then(OpPut("k", nil, TTL(-time.Second))).Commit(ctx))
+		},
 		"empty key":         func(c Commands) error { return err1(c.Increment(ctx, "", 1)) },
 		"empty prefix":      func(c Commands) error { return err1(c.DeletePrefix(ctx, "")) },
 		"empty refresh key": func(c Commands) error { return err1(c.Refresh(ctx, "", time.Second)) },

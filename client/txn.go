@@ -69,7 +69,7 @@ func (t *Txn) Commit(ctx context.Context) (TxnResult, error) {
 // submit runs the transaction as a command.
 func (t *Txn) submit(ctx context.Context, c command) (Result, error) {
 	if t.invalid != nil {
-		return Result{}, invalidField(c.op, t.invalid.Error())
+		return Result{}, t.commands.reject(ctx, c.op, invalidField(c.op, t.invalid.Error()))
 	}
 	c.pb = &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &t.txn}}
 	return t.commands.submit(ctx, c)

@@ -16,6 +16,8 @@ type Commands struct {
 	submit func(context.Context, command) (Result, error)
 	// checkLabel fails if an earlier write may have used the label. It is nil without a label.
 	checkLabel func(ctx context.Context, op string) error
+	// fenced is true if submit adds a lock check.
+	fenced bool
 }
 
 // command is a write request built by a method of Commands.

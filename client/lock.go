@@ -133,6 +133,7 @@ func (c *Client) newLock(entry *queueEntry, done func()) *Lock {
 	l.ctx.lock, l.verified.deadline = l, time.Now().Add(l.ttl())
 	l.ctx.Context, l.cancel = context.WithCancelCause(entry.lifetime)
 	fenced := c.Fenced(entry.key)
+	l.fenced = true
 	l.submit = func(ctx context.Context, cmd command) (Result, error) {
 		r, err := fenced.submit(ctx, cmd)
 		if e, ok := err.(*Error); ok && e.Code == codeLockLost && !checksLock(cmd.pb.GetTxn()) {

@@ -23,7 +23,7 @@ func OpCheckLock(lockKey string) Op {
 // [Commands.SetSettings] cannot be fenced, so it returns an error.
 func (c Commands) Fenced(lockKey string) Commands {
 	check := []*kvoncev1.Op{OpCheckLock(lockKey).pb}
-	return Commands{checkLabel: c.checkLabel, submit: func(ctx context.Context, cmd command) (Result, error) {
+	return Commands{checkLabel: c.checkLabel, fenced: true, submit: func(ctx context.Context, cmd command) (Result, error) {
 		txn := asTxn(cmd.pb)
 		switch {
 		case lockKey == "":

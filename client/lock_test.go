@@ -291,3 +291,16 @@ func TestLockRejectsInvalidArguments(t *testing.T) {
 		}
 	})
 }
+
+func TestMessageRejectsATransactionWhoseFenceItWouldIgnore(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		lock := f.mustLock(f.Client)
+		require.NoError(t, lock.Unlock(t.Context()))
+		for _, c := range []Commands{lock.Commands, f.Fenced(lock.Key())} {
+			_, err := f.Consumer("c").Process(t.Context(), payment, c.Txn().Then(OpPut("k", []byte("v"))))
+			requireNotApplied(t, ErrInvalid, err)
+			require.ErrorContains(t, err, "OpCheckLock")
+		}
+		require.Empty(t, f.value("k"))
+	})
+}

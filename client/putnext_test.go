@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -46,6 +47,13 @@ func TestPutNextReturnsKeysInCommitOrder(t *testing.T) {
 			listed = append(listed, kv.Key)
 		}
 		require.Equal(t, created, listed)
+	})
+}
+
+func TestFirstWriteWaitsForTheFeatureLevelOfANewCluster(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		require.Less(t, f.cluster.Leader().View().Level(), uint64(fsm.FeatureLevel))
+		f.commit(OpPutNext("log/", nil))
 	})
 }
 

@@ -82,6 +82,9 @@ func (t *Txn) message(op string) (*kvoncev1.Txn, error) {
 		return nil, nil
 	case t.invalid != nil:
 		return nil, invalidField(op, t.invalid.Error())
+	case t.commands.fenced:
+		return nil, invalidField(op, "a message's transaction cannot come from a Lock or from Fenced; "+
+			"use the client's Txn, and add OpCheckLock to both branches")
 	case hasEphemeralOp(t.txn.ThenOps) || hasEphemeralOp(t.txn.ElseOps):
 		return nil, invalidField(op, "a message's transaction cannot write an ephemeral key, because a duplicate would not restore it")
 	}

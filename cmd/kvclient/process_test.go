@@ -185,21 +185,21 @@ func (b *binary) checkIncrementWithMinimum() {
 // error reports its key.
 func (b *binary) checkLedger() {
 	b.t.Helper()
-	const entry = `{"put_next":{"prefix":"log/","value":"v"}}`
+	const entry = `{"put_next":{"prefix":"events/","value":"v"}}`
 	const threeEntries = `{"compare":[{"key":"none","op":">=","number":0}],"then":[` + entry + "," + entry + "," + entry + `]}`
 	keys := strings.Fields(b.run(threeEntries, "txn").stdout)[1:]
 	require.Len(b.t, keys, 3)
-	require.Equal(b.t, keys[2]+"\n", b.run("", "list", "log/", "--after", keys[1]).stdout)
-	require.Equal(b.t, keys[2]+"\n", b.run("", "list", "log/", "--after", keys[1], "--consistent").stdout)
-	require.Equal(b.t, keys[0]+"\n", b.run("", "list", "log/", "--after", keys[1], "--reverse").stdout)
-	require.Equal(b.t, exitUsage, b.run("", "list", "log/", "--after", strings.TrimPrefix(keys[1], "log/")).code)
-	require.Regexp(b.t, `"key":"log/.{26}"`, b.run(threeEntries, "inbox", "process", "log", "m", "-o", "json").stdout)
+	require.Equal(b.t, keys[2]+"\n", b.run("", "list", "events/", "--after", keys[1]).stdout)
+	require.Equal(b.t, keys[2]+"\n", b.run("", "list", "events/", "--after", keys[1], "--consistent").stdout)
+	require.Equal(b.t, keys[0]+"\n", b.run("", "list", "events/", "--after", keys[1], "--reverse").stdout)
+	require.Equal(b.t, exitUsage, b.run("", "list", "events/", "--after", strings.TrimPrefix(keys[1], "events/")).code)
+	require.Regexp(b.t, `"key":"events/.{26}"`, b.run(threeEntries, "inbox", "process", "log", "m", "-o", "json").stdout)
 
-	b.mustRun("", "put", "log/summary", "v")
+	b.mustRun("", "put", "events/summary", "v")
 	r := b.run(threeEntries, "txn")
 	require.Equal(b.t, exitRejected, r.code)
-	require.Regexp(b.t, "LATER_KEY_EXISTS.*\nkvclient: the key is log/summary\n", r.stderr)
-	require.Contains(b.t, b.run(threeEntries, "txn", "-o", "json").stderr, `"key":"log/summary"`)
+	require.Regexp(b.t, "LATER_KEY_EXISTS.*\nkvclient: the key is events/summary\n", r.stderr)
+	require.Contains(b.t, b.run(threeEntries, "txn", "-o", "json").stderr, `"key":"events/summary"`)
 }
 
 func (b *binary) checkExpiryCommands() {

@@ -34,6 +34,7 @@ func withAuditedNode(t *testing.T, test func(t *testing.T, n auditedNode)) {
 		require.NoError(t, err)
 	}
 	Run(t, 1, log, func(t *testing.T, c *Cluster) {
+		c.WaitRecords()
 		leader := c.Leader()
 		go leader.Audit.Run(t.Context())
 		test(t, auditedNode{leader, t, file})
@@ -99,6 +100,8 @@ func TestAuditLogDescribesEachChange(t *testing.T) {
 				`"about": ["a", "b", "missing"], "revision": 3, "changes": [{"kind": "append", "key": "b"}]`},
 			{`delete_range {start: "a" end: "c"}`,
 				`"about": ["a..c"], "revision": 4, "changes": [{"kind": "delete_range", "key": "a..c"}]`},
+			{`txn {then_ops {put_next {prefix: "log/"}}}`,
+				`"about": ["log/..log0"], "revision": 5, "changes": [{"kind": "put", "key": "log/00000000000000000005-00000"}]`},
 		} {
 			n.send(step.command)
 			require.JSONEq(t, `[{"action": "write", "outcome": "APPLIED", `+step.want+`}]`, n.newEvents(), step.command)

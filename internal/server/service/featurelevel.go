@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -36,6 +37,15 @@ func (q *requestHandler) checkLevelOf(view *fsm.State, c *fsm.Command) error {
 		return nil // This saves decoding the calls of a batch.
 	}
 	return q.checkLevel(view, c.Level())
+}
+
+// asRetryableDuringStartup makes clients wait for a feature level that a new cluster is about to
+// reach. A program that starts together with its cluster would otherwise fail its first write.
+func (q *requestHandler) asRetryableDuringStartup(tooLow error) error {
+	if !q.replica.AwaitsLevel() {
+		return tooLow
+	}
+	return fmt.Errorf("the cluster is about to raise its feature level: %w", replica.ErrNotReady)
 }
 
 // clarifyLevelError returns the leader's response to a forwarded command. A leader that runs an

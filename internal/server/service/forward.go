@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/kvonce/kvonce/internal/replica"
@@ -23,7 +24,7 @@ func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Respo
 	case q.replica.Closed():
 		return responseToError(replica.ErrShuttingDown)
 	case r.GetRead() == nil && q.replica.Leads() != nil:
-		return q.clarifyLevelError(q.callLeader(ctx, transport.Caller{Claim: claim}, r), r.GetUnregistered())
+		return q.callLeader(ctx, transport.Caller{Claim: claim}, r)
 	}
 	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(transport.Caller{Claim: claim}, r, reply) })
 }
@@ -31,7 +32,8 @@ func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Respo
 // callLeader forwards a request to the leader's Raft port, where the leader trusts the caller
 // identity that this node sends.
 func (q *requestHandler) callLeader(ctx context.Context, c transport.Caller, r *kvoncev1.Request) *kvoncev1.Response {
-	return forward(ctx, q.leaderForRequests(), q.remotes.CallFor, callFor(c, r))
+	out := forward(ctx, q.leaderForRequests(), q.remotes.CallFor, callFor(c, r))
+	return q.clarifyLevelError(out, cmp.Or(r.GetUnregistered(), r.GetWrite().GetCommand()))
 }
 
 // leaderForRequests returns the node to which requests are forwarded, or "" if there is none. A leader

@@ -105,7 +105,7 @@ func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 	}
 	view := q.replica.View()
 	if err := q.checkLevelOf(view, c); err != nil {
-		return err
+		return q.asRetryableDuringStartup(err)
 	}
 	if view.Access().Enabled {
 		if err := authorize(q.replica, view, claim, needsOf(c)...); err != nil {

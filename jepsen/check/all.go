@@ -71,6 +71,9 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 	if present[history.ProcessBatch] || ledgerOf(ops, history.BatchLedger) != nil {
 		verdicts = append(verdicts, Batches(ops, b.Expect))
 	}
+	if present[history.Book] || b.Expect.Bookings > 0 {
+		verdicts = append(verdicts, Entries(ops, events, b.Expect))
+	}
 	if present[history.Post] {
 		verdicts = append(verdicts, Backups(ops, events))
 	}
@@ -90,13 +93,14 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 	return append(verdicts, Liveness(traffic, b.Windows), Vacuous(traffic, events, b.Expect), Processes(b.ProcessFailures))
 }
 
-// isBackground reports whether an operation belongs to the watch, lock or batch workload, or has
-// its own checker in an accidents round. Those operations block or fail on purpose, so they are not
-// used to measure availability.
+// isBackground reports whether an operation belongs to the watch, lock, batch or entries workload,
+// or has its own checker in an accidents round. Those operations block or fail on purpose, so they
+// are not used to measure availability.
 func isBackground(op history.Operation) bool {
 	switch op.Kind {
 	case history.Change, history.Watch, history.Ledger, history.Hold, history.LockedWrite, history.ProcessBatch, history.Consume,
-		history.Handle, history.Administer, history.Probe, history.Tenure, history.Release, history.Orphan:
+		history.Handle, history.Administer, history.Probe, history.Tenure, history.Release, history.Orphan,
+		history.Book, history.ReadEntries:
 		return true
 	}
 	return false

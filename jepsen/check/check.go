@@ -42,6 +42,10 @@ const (
 	Order = "order"
 	// EntityOrder means that a message overtook an earlier message of its entity.
 	EntityOrder = "entity order"
+	// EntryOrder means that the keys of put_next do not sort in commit order.
+	EntryOrder = "entry order"
+	// MissedEntry means that a reader that resumes by key never read an entry that survived.
+	MissedEntry = "missed entry"
 	// IndexOrder means that the log indexes of two writes contradict their real-time order.
 	IndexOrder = "index order"
 	// NotLinearizable means that no order of a register's operations explains all responses.

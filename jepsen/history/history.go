@@ -39,7 +39,7 @@ const Declare Kind = "declare"
 // Writes reports whether operations of this kind modify state.
 func (k Kind) Writes() bool {
 	switch k {
-	case List, Count, Get, Balances, Scan, Settled, Watch, Ledger, Hold, Tenure, Orphan, Tally:
+	case List, Count, Get, Balances, Scan, Settled, Watch, Ledger, Hold, Tenure, Orphan, Tally, ReadEntries:
 		return false
 	}
 	return true
@@ -89,13 +89,16 @@ type Operation struct {
 	//   - Watch records what a Watch operation requested and received.
 	//   - Lock describes an operation on a lock.
 	//   - Deliveries lists the messages of a ProcessBatch, Consume or Handle operation.
-	//   - Revisions or Values is the result of a Ledger read.
+	//   - Booking is the transaction of a Book operation.
+	//   - Revisions, Values or Entries is the result of a Ledger read. ReadEntries also sets Entries.
 	Edits      []Edit            `json:"edits,omitempty"`
 	Watch      *WatchRecord      `json:"watch,omitempty"`
 	Lock       *LockRecord       `json:"lock,omitempty"`
 	Revisions  map[string]uint64 `json:"revisions,omitempty"`
 	Values     map[string]string `json:"values,omitempty"`
 	Deliveries []Delivery        `json:"deliveries,omitempty"`
+	Booking    *Booking          `json:"booking,omitempty"`
+	Entries    []Entry           `json:"entries,omitempty"`
 
 	Outcome Outcome `json:"outcome"`
 	// Code is the error code that explains why the operation failed or its outcome is unknown.

@@ -22,6 +22,7 @@ type background struct {
 	watches *workload.Watches
 	locks   *workload.Locks
 	batches *workload.Batches // nil unless Scenario.Batches is set
+	entries *workload.Entries // nil unless the scenario expects bookings
 }
 
 // startBackground starts the background workloads. Even after an error, the caller must close
@@ -51,6 +52,11 @@ func (m *harness) startBackground(traffic context.Context) (*background, error) 
 			Journal: filepath.Join(m.cluster.Nodes()[0].Dir(), "batches.journal")}
 		b.batches.Start(traffic, workload.PlainSender, workload.JournalSender, workload.HandleSender)
 	}
+	if m.scenario.Expect.Bookings > 0 {
+		b.entries = &workload.Entries{Recorder: m.recorder, Seed: m.options.Seed, Open: open,
+			Journal: filepath.Join(m.cluster.Nodes()[0].Dir(), "entries.journal")}
+		b.entries.Start(traffic)
+	}
 	return b, errors.Join(b.watches.Start(traffic), b.locks.Start(traffic))
 }
 
@@ -63,6 +69,9 @@ func (b *background) finish(ctx context.Context, m *harness) error {
 	if b.batches != nil {
 		err = errors.Join(err, b.batches.Finish(ctx))
 	}
+	if b.entries != nil {
+		err = errors.Join(err, b.entries.Finish(ctx))
+	}
 	return err
 }
 
@@ -72,6 +81,9 @@ func (b *background) close() {
 		b.locks.Close()
 		if b.batches != nil {
 			b.batches.Close()
+		}
+		if b.entries != nil {
+			b.entries.Close()
 		}
 	}
 }

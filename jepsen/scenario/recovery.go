@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/jepsen/check"
 	"github.com/kvonce/kvonce/jepsen/cluster"
 	"github.com/kvonce/kvonce/jepsen/fault"
@@ -38,7 +39,7 @@ func recovery() *Scenario {
 			}
 			return loseAll(ctx, r)
 		},
-		Expect: check.Expect{Applied: common, Restores: 2},
+		Expect: check.Expect{Applied: common, Restores: 2, Bookings: 10, DoomedBookings: 10},
 		Gap:    40 * time.Second,
 	}
 }
@@ -104,7 +105,7 @@ func (r *Run) rebuildFrom(ctx context.Context, survivor *cluster.Node) error {
 const keepConsumersRunning = "--pause-consumers=false"
 
 // loseAll takes a backup and restores it into empty data directories. Clients are cut off during
-// the backup, so that the backup contains all acknowledged writes.
+// the backup, so that the backup contains all acknowledged writes, except for the doomed entries.
 func loseAll(ctx context.Context, r *Run) error {
 	leader, err := fault.Leader(ctx, r.Env)
 	if err != nil {
@@ -119,6 +120,9 @@ func loseAll(ctx context.Context, r *Run) error {
 	}
 	file := filepath.Join(leader[0].Dir(), "backup")
 	if err := fault.Until(ctx, settleTimeout, func(ctx context.Context) error { return saveBackup(ctx, leader[0], file) }); err != nil {
+		return err
+	}
+	if err := r.runAheadOfBackup(ctx); err != nil {
 		return err
 	}
 	var list []string
@@ -150,6 +154,23 @@ func loseAll(ctx context.Context, r *Run) error {
 	_, err = r.Cluster.WaitReady(starting)
 	workload.Sleep(ctx, 2*time.Second) // let the restored cluster serve traffic
 	return err
+}
+
+// runAheadOfBackup lets the readers of entries read some that the backup lacks. Its client does not
+// use the proxies, which are cut.
+func (r *Run) runAheadOfBackup(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	var endpoints []string
+	for _, n := range r.Members() {
+		endpoints = append(endpoints, n.ClientAddress())
+	}
+	c, err := client.Open(ctx, client.WithEndpoints(endpoints...), client.WithLogger(quiet))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = c.Close(ctx) }() // The restore discards the registration.
+	return r.background.entries.RunAhead(ctx, c)
 }
 
 // saveBackup downloads a backup from a node into file.

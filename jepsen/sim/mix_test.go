@@ -23,7 +23,7 @@ type mix struct {
 	seed  uint64
 	route route
 
-	roles, journals, locks, batches, watches bool
+	roles, journals, locks, batches, watches, entries bool
 	// copies sends each request of one client to all nodes at once.
 	copies bool
 	// shortTTL lets some clients expire during a fault.
@@ -48,6 +48,7 @@ func drawMix(seed uint64) mix {
 	m.trailing, m.replaces = oneOf[uint64](random, 0, 0, 16, 32), coin()
 	m.logStore = oneOf(random, datadir.LogInWAL, datadir.LogInWAL, datadir.LogInBolt)
 	m.voters = oneOf(random, 3, 3, 3, 3, 5)
+	m.entries = coin()
 	return m
 }
 

@@ -39,6 +39,9 @@ func (r *round) startTraffic() (finish func()) {
 	if r.batches || r.journals {
 		finishers = append(finishers, r.startBatches(traffic))
 	}
+	if r.entries {
+		finishers = append(finishers, r.startEntries(traffic))
+	}
 	return func() {
 		stop()
 		ctx, cancel := context.WithTimeout(r.t.Context(), patience)
@@ -117,6 +120,14 @@ func (r *round) startBatches(traffic context.Context) finisher {
 		Pause: 250 * time.Millisecond, Journal: filepath.Join(r.dir, "journal")}
 	batches.Start(traffic, senders...)
 	return batches.Finish
+}
+
+func (r *round) startEntries(traffic context.Context) finisher {
+	r.basis.Expect.Bookings = 20
+	entries := &workload.Entries{Recorder: r.recorder, Seed: r.seed, Open: r.openWriter,
+		Journal: filepath.Join(r.dir, "entries.journal")}
+	entries.Start(traffic)
+	return entries.Finish
 }
 
 // dialSlot returns a dialer that reaches one member, or its replacement, at any address.

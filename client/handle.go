@@ -46,8 +46,8 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 //   - Retry with exponential backoff if h or its transaction fails (see [WithMaxAttempts]);
 //   - Retry after the lease expires if another worker still holds the lease;
 //   - Retry after 1 minute if the message is uncertain, until an operator resolves it;
-//   - Retry after 1 second if the cluster is unavailable or full, the consumer is paused or
-//     misconfigured, or an [OpCheckLock] fails.
+//   - Retry after 1 second if the cluster is unavailable, full or below the transaction's feature
+//     level, the consumer is paused or misconfigured, or an [OpCheckLock] fails.
 //
 // The return values are the same as for [Consumer.Process]. An error from h is wrapped in an
 // [*Error].

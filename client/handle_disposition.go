@@ -61,10 +61,19 @@ func actionFor(err error) nextAction {
 		return actionUncertain
 	case hasCodeOf(err, ErrInProgress, ErrFenced, ErrNotGivenUp), isTxnFailure(err):
 		return actionRetry
+	case awaitsUpgrade(err):
+		return actionWait
 	case hasCodeOf(err, ErrInvalid, ErrUnauthenticated, ErrNotAllowed, ErrClosed, ErrJournalFailed, ErrJournalOutdated):
 		return actionStop
 	}
 	return actionWait
+}
+
+// awaitsUpgrade reports whether a call needs a higher feature level. Unlike the other errors that match
+// ErrInvalid, that ends without a change to the consumer.
+func awaitsUpgrade(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Code == wireCode(kvoncev1.Code_UNKNOWN_COMMAND)
 }
 
 // hasCodeOf is like errors.Is for several targets, but ignores the error's cause.

@@ -105,7 +105,8 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 	if !c.external || consume.IsNotSent(f.err) {
 		return t.failUnsent(ctx, g, f)
 	}
-	retryable := c.holdsMessages || f.interrupted || f.lostRace || f.excused
+	blocked := f.inCommit && !f.counts() // by a quota, a permission or the feature level, for example
+	retryable := c.holdsMessages || f.interrupted || f.lostRace || f.excused || blocked
 	if c.idempotencyWindow == 0 || !retryable || consume.HandlerGaveUp(f.err) {
 		resp, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
 		return t.afterRelease(f, Unknown, &resp, err)

@@ -1,11 +1,15 @@
 package client
 
 import (
+	"context"
+	"maps"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -33,7 +37,9 @@ func TestOperationThatTheNodeDoesNotKnowNamesTheRemedy(t *testing.T) {
 
 func TestOperationThatTheNodeDoesNotKnowIsNotTheFaultOfTheMessage(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		for mode, options := range localModes {
+		modes := maps.Clone(localModes)
+		modes["external"] = externalMode
+		for mode, options := range modes {
 			c := f.Consumer(mode, append(options, WithMaxAttempts(1))...)
 			for range 2 {
 				out := handleOnce(t.Context(), c, payment, applying(futureOp()))
@@ -45,6 +51,20 @@ func TestOperationThatTheNodeDoesNotKnowIsNotTheFaultOfTheMessage(t *testing.T) 
 			require.True(t, handleOnce(t.Context(), c, payment, returning(nil)).acked, mode)
 		}
 	})
+}
+
+func TestRunWaitsForTheClusterToKnowAnOperation(t *testing.T) {
+	for mode, options := range allModes {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
+			source := sourcetest.New(t)
+			source.Publish("m", 1, Envelope{})
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			err := f.Consumer("c", append(options, WithMaxAttempts(1))...).Run(ctx, source, applying(futureOp()))
+			require.Error(t, ctx.Err(), "%s: Run has stopped with %v", mode, err)
+			require.Empty(t, source.Keys("dead"), mode)
+		})
+	}
 }
 
 func (f *inboxFixture) requireNoFailures(c *Consumer) {

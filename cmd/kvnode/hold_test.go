@@ -76,8 +76,10 @@ func (r *trial) use(p *program, level int) {
 	}
 }
 
-func lastRelease(t *testing.T) released.Programs {
-	programs, err := released.Build(t.Context(), released.Latest, clustertest.TempDir(t))
+func lastRelease(t *testing.T) released.Programs { return release(t, released.Latest) }
+
+func release(t *testing.T, version string) released.Programs {
+	programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))
 	if errors.Is(err, released.ErrNoHistory) {
 		t.Skip(err)
 	}

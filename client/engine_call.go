@@ -184,6 +184,9 @@ func (c *call) after(lost *call) *call {
 // result converts a finished call's response or error into the values returned to its caller,
 // either directly or from UnknownError.Wait.
 func (c *call) result(r *kvoncev1.Response, err *Error) (Result, error) {
+	if err != nil && (c.conditional || c.refreshes) {
+		return Result{}, withUnknownCondition(err)
+	}
 	if err != nil {
 		return Result{}, err
 	}
@@ -203,6 +206,18 @@ func (c *call) result(r *kvoncev1.Response, err *Error) (Result, error) {
 	}
 	err.Meta = result.Meta
 	return result, err
+}
+
+// withUnknownCondition corrects the error of a conditional write that ran, and whose response is
+// gone. Only the response shows whether the condition was met. Any other error stays as it is.
+func withUnknownCondition(err *Error) *Error {
+	if err.Outcome != Applied {
+		return err
+	}
+	unknown := *err
+	unknown.Outcome, unknown.Cause = Unknown, ErrAnswerGone
+	unknown.Message += "; the write ran, but whether its condition was met is not known, so check the data"
+	return &unknown
 }
 
 // storedBytes estimates how many bytes the cluster uses to store the call's response.

@@ -14,7 +14,8 @@ import (
 // If the check fails in a [Handler]'s transaction, the handler runs again, and the failure does not
 // count towards [WithMaxAttempts]. With [WithExternal], a rerun needs an idempotency window.
 func OpCheckLock(lockKey string) Op {
-	return Op{pb: &kvoncev1.Op{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: []byte(lockKey)}}}}
+	check := &kvoncev1.CheckLock{Key: []byte(lockKey), Explicit: true}
+	return Op{pb: &kvoncev1.Op{Kind: &kvoncev1.Op_CheckLock{CheckLock: check}}}
 }
 
 // Fenced returns write methods that fail with [ErrLockLost] unless lockKey identifies the current
@@ -22,7 +23,7 @@ func OpCheckLock(lockKey string) Op {
 // another client or process. The check counts as one operation of a transaction.
 // [Commands.SetSettings] cannot be fenced, so it returns an error.
 func (c Commands) Fenced(lockKey string) Commands {
-	check := []*kvoncev1.Op{OpCheckLock(lockKey).pb}
+	check := []*kvoncev1.Op{{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: []byte(lockKey)}}}}
 	return Commands{checkLabel: c.checkLabel, fenced: true, submit: func(ctx context.Context, cmd command) (Result, error) {
 		txn := asTxn(cmd.pb)
 		switch {

@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"context"
+	"errors"
 
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -30,15 +31,16 @@ import (
 //   - An error with outcome [NotApplied] is the rejection that the write got, such as [ErrBelowMin].
 //   - An error with outcome [Applied] means that the write took effect, but its response is gone.
 //   - An error with outcome [Unknown] means that the write may have taken effect, or still may.
+//     That is also the outcome if a write with comparisons ran, but its response is gone.
 //
 // Recall does not reserve the label. If a concurrent call uses it first, your write returns that
 // call's response or [ErrLabelUsed], which is why the example loops. For the same reason, decline
-// a request with a comparison in the labeled write, and never because of a read alone.
+// a request in the labeled write, and never because of a read alone. Prefer [OpIncrementWithMin] to
+// a comparison, because its outcome is known even without the response.
 //
 // The journal stores a command, but not the method that built it. Recall therefore treats a
 // transaction that has the exact form of [Commands.CompareAndSwap] or [Commands.Refresh] as that
-// call, which can fail with [ErrCompareFailed] or [ErrNotFound]. It treats lock checks that begin
-// both branches as fences, and omits their results.
+// call, which can fail with [ErrCompareFailed] or [ErrNotFound].
 //
 // Recall of an unused label sends no request and does not write to the journal, except that the
 // first calls after a restart wait until the cluster has checked the journal.
@@ -65,6 +67,9 @@ func (c *Client) Recall(ctx context.Context, label string) (result Result, found
 	}
 	x.inferMethod(entry.Command)
 	result, err = c.replay(ctx, x, entry.Answer)
+	if failure, ok := errors.AsType[*Error](err); ok && len(entry.Command.GetTxn().GetCompares()) > 0 {
+		err = withUnknownCondition(failure)
+	}
 	return result, true, err
 }
 
@@ -120,13 +125,13 @@ func (c *call) inferMethod(journaled *kvoncev1.Command) {
 }
 
 // countFences returns the number of equal lock checks at the start of both branches, which is where
-// [Commands.Fenced] adds them.
+// [Commands.Fenced] adds them. Those of [OpCheckLock] are not fences.
 func countFences(txn *kvoncev1.Txn) int {
 	shorterBranch := min(len(txn.GetThenOps()), len(txn.GetElseOps()))
 	for i := range shorterBranch {
 		inThen := txn.ThenOps[i].GetCheckLock()
 		inElse := txn.ElseOps[i].GetCheckLock()
-		if inThen == nil || inElse == nil || !bytes.Equal(inThen.GetKey(), inElse.GetKey()) {
+		if inThen == nil || inElse == nil || inThen.GetExplicit() || !bytes.Equal(inThen.GetKey(), inElse.GetKey()) {
 			return i
 		}
 	}

@@ -59,7 +59,7 @@ func TestRecallReturnsATransferThatWasAppliedBeforeACrash(t *testing.T) {
 }
 
 // recalledWrites returns writes of each form that Recall must recognize. The key "text" must exist.
-func recalledWrites(ctx context.Context) map[string]func(Commands) (Result, error) {
+func recalledWrites(ctx context.Context, lock string) map[string]func(Commands) (Result, error) {
 	commit := func(txn *Txn) (Result, error) { return txn.Commit(ctx) }
 	onlyError := func(_ any, err error) (Result, error) { return Result{}, err }
 	return map[string]func(Commands) (Result, error){
@@ -71,6 +71,9 @@ func recalledWrites(ctx context.Context) map[string]func(Commands) (Result, erro
 		},
 		"no else": func(c Commands) (Result, error) {
 			return commit(c.Txn().If(Absent("text")).Then(OpPut("other", nil)))
+		},
+		"own lock checks": func(c Commands) (Result, error) {
+			return commit(c.Txn().Then(OpCheckLock(lock), OpIncrement("n", 1)).Else(OpCheckLock(lock)))
 		},
 		"empty":     func(c Commands) (Result, error) { return commit(c.Txn()) },
 		"rejection": func(c Commands) (Result, error) { return payBob(ctx, c, "") },
@@ -101,7 +104,7 @@ func TestRecallReturnsWhatTheFirstCallGot(t *testing.T) {
 		ctx, lock := t.Context(), f.mustLock(f.Client).Key()
 		f.store("text", "v")
 		c := f.another(WithJournal(journalPath(t)))
-		for name, write := range recalledWrites(ctx) {
+		for name, write := range recalledWrites(ctx, lock) {
 			for fences := range 3 {
 				label := name + strconv.Itoa(fences)
 				commands := c.Labeled(label)
@@ -196,6 +199,34 @@ func TestRecallReportsAnOutcomeWithoutAResponse(t *testing.T) {
 			require.ErrorIs(t, err, test.cause)
 			require.Equal(t, test.outcome, OutcomeOf(err))
 		})
+	}
+}
+
+// A tombstone records that a transaction ran, but not which of its branches.
+func TestG4ConditionalWriteWithoutAResponseIsNotReportedAsApplied(t *testing.T) {
+	swap := func(ctx context.Context, c *Client) error {
+		return err1(c.Labeled("a").CompareAndSwap(ctx, Exists("k"), nil))
+	}
+	refresh := func(ctx context.Context, c *Client) error { return err1(c.Labeled("a").Refresh(ctx, "k", time.Hour)) }
+	debit := func(ctx context.Context, c *Client) error {
+		return err1(c.Labeled("a").Txn().If(Number("n").Greater(0)).Then(OpIncrement("n", -1)).Commit(ctx))
+	}
+	recall := func(ctx context.Context, c *Client) error { return err1(recallUsed(ctx, t, c, "a")) }
+	for _, calls := range [][2]func(context.Context, *Client) error{
+		{swap, swap}, {swap, recall}, {refresh, refresh}, {refresh, recall}, {debit, recall},
+	} {
+		first, retry := calls[0], calls[1]
+		f, path := newFakeCluster(t, 1), journalPath(t)
+		f.setScript(writes(always(loseResponse)))
+		c := f.open(WithJournal(path))
+		f.interrupt(func(ctx context.Context) error { return first(ctx, c) })
+		c.crash(t)
+		f.setScript(nil)
+		f.registry.expire()
+
+		err := retry(testCtx(t), f.open(WithJournal(path)))
+		require.ErrorIs(t, err, ErrAnswerGone)
+		require.Equal(t, Unknown, OutcomeOf(err))
 	}
 }
 

@@ -94,6 +94,9 @@ func (a *app) dispatch(ctx context.Context) error {
 	fs, run := a.flags(c)
 	fs.Usage = func() { a.print(c.help(fs)) }
 	if err := a.parse(fs, args); err != nil {
+		if c.writes {
+			a.journal = a.journalInArguments()
+		}
 		unknown, ok := errors.AsType[*pflag.NotExistError](err)
 		switch {
 		case !ok:

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/internal/cli"
 )
 
 // journalLabel is the label of the single command stored in a kvclient journal.
@@ -78,16 +79,34 @@ func (a *app) journalUsed(ctx context.Context, c *client.Client) error {
 // allowForEarlierRun gives the outcome Unknown to a failure that occurred before an existing journal
 // was opened, because an earlier run may have applied the write.
 func (a *app) allowForEarlierRun(err error) error {
-	if err == nil || a.journal == "" || a.journalOpened {
+	if err == nil || a.journalOpened {
 		return err
 	}
 	if failed, ok := errors.AsType[*client.Error](err); ok && failed.Outcome != client.NotApplied {
 		return err
 	}
-	if _, statErr := os.Stat(a.journal); errors.Is(statErr, os.ErrNotExist) {
+	if !mayHoldAWrite(a.journal) {
 		return err
 	}
 	message := fmt.Sprintf("an earlier run with %s may have been applied; correct this error, and rerun the command", a.journal)
 	unknown := &client.Error{Code: errorCode(err), Outcome: client.Unknown, Message: message, Cause: err}
 	return &exitError{error: unknown, code: exitUnknown}
+}
+
+// journalInArguments returns the value of --journal, even if an invalid flag precedes it.
+func (a *app) journalInArguments() string {
+	fs := cli.NewFlagSet("")
+	fs.ParseErrorsAllowlist.UnknownFlagsHandling = pflag.IgnoreUnknownFlag
+	path := fs.String("journal", "", "")
+	_ = cli.Parse(fs, a.args) // The command has reported its own error.
+	return *path
+}
+
+// mayHoldAWrite is false for a journal that is missing, or as empty as mktemp leaves it.
+func mayHoldAWrite(journal string) bool {
+	file, err := os.Stat(journal)
+	if err != nil {
+		return !errors.Is(err, os.ErrNotExist)
+	}
+	return file.Size() > 0
 }

@@ -99,6 +99,7 @@ func TestRerunThatFailsEarlyGivesUnknownOutcome(t *testing.T) {
 		args  []string
 	}{
 		"invalid value":      {"", []string{"put", "k", "v", "--ttl", "-1s"}},
+		"invalid flag":       {"", []string{"incr", "n", "--by", ""}},
 		"missing input":      {"", []string{"txn"}},
 		"oversized input":    {strings.Repeat("x", maxStdin+1), []string{"put", "k", "-"}},
 		"missing lock":       {"", []string{"incr", "n", "--fence", ""}},
@@ -109,6 +110,9 @@ func TestRerunThatFailsEarlyGivesUnknownOutcome(t *testing.T) {
 			args := append(test.args, "--journal", path, "-o", "json")
 			first := kvclient(test.stdin, args...)
 			require.Contains(t, first.stderr, `"outcome":"not_applied"`)
+
+			require.NoError(t, os.WriteFile(path, nil, 0o600)) // as mktemp does
+			require.Contains(t, kvclient(test.stdin, args...).stderr, `"outcome":"not_applied"`)
 
 			c, err := client.Open(t.Context(), client.WithJournal(path), client.WithEndpoints(unreachableAddress))
 			require.NoError(t, err)

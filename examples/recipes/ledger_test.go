@@ -33,4 +33,6 @@ func (s instances) debits(t *testing.T) {
 
 	_, err := Debit(ctx, s[0], "first", "a", 5)
 	require.ErrorIs(t, err, client.ErrConflict)
+	_, err = Debit(ctx, s[0], "negative", "a", -5)
+	require.ErrorContains(t, err, "positive")
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"time"
 
 	_ "modernc.org/sqlite"
@@ -18,7 +19,8 @@ const (
 		CREATE INDEX IF NOT EXISTS entries_in_order ON entries (account, key)`
 	storeEntry = `
 		INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?)
-		ON CONFLICT (account, id) DO UPDATE SET key = max(key, excluded.key)`
+		ON CONFLICT (account, id) DO UPDATE SET key = max(key, excluded.key)
+		WHERE (payer, payee, amount) = (excluded.payer, excluded.payee, excluded.amount)`
 )
 
 // archive holds the exported entries of all accounts.
@@ -51,10 +53,21 @@ func (a *archive) store(ctx context.Context, account string, entries []storedEnt
 	}
 	defer tx.Rollback()
 	for _, e := range entries {
-		_, err := tx.ExecContext(ctx, storeEntry, account, e.ID, e.Key, e.From, e.To, e.Amount, e.Time.Format(time.RFC3339Nano))
-		if err != nil {
+		if err := insert(ctx, tx, account, e); err != nil {
 			return err
 		}
 	}
 	return tx.Commit()
+}
+
+func insert(ctx context.Context, tx *sql.Tx, account string, e storedEntry) error {
+	r, err := tx.ExecContext(ctx, storeEntry, account, e.ID, e.Key, e.From, e.To, e.Amount, e.Time.Format(time.RFC3339Nano))
+	if err != nil {
+		return err
+	}
+	stored, err := r.RowsAffected()
+	if err == nil && stored == 0 {
+		return fmt.Errorf("the archive has another transfer with the ID of %q", e.Key)
+	}
+	return err
 }

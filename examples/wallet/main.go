@@ -3,6 +3,7 @@
 //
 //	wallet serve              # serves HTTP on LISTEN
 //	wallet export -keep 720h  # copies new entries to SQLite, and deletes old ones from the cluster
+//	wallet forget ID          # lets a transfer that a restore has lost run again
 //
 // For another cluster than that of "kvnode local", set KVONCE_ENDPOINTS to its client addresses.
 package main
@@ -21,7 +22,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-var errUsage = errors.New("usage: wallet serve | wallet export [-keep DURATION]")
+var errUsage = errors.New("usage: wallet serve | wallet export [-keep DURATION] | wallet forget ID...")
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
@@ -43,6 +44,8 @@ func run(args []string) error {
 		keep := flags.Duration("keep", 30*24*time.Hour, "how long an entry stays in the cluster")
 		_ = flags.Parse(args[1:]) // exits on an error
 		return export(ctx, time.Now().Add(-*keep))
+	case "forget":
+		return forget(ctx, args[1:])
 	}
 	return errUsage
 }
@@ -50,6 +53,11 @@ func run(args []string) error {
 func connect(ctx context.Context, options ...client.Option) (*client.Client, error) {
 	endpoints := cmp.Or(os.Getenv("KVONCE_ENDPOINTS"), "127.0.0.1:4101,127.0.0.1:4102,127.0.0.1:4103")
 	return client.Open(ctx, append(options, client.WithEndpoints(endpoints))...)
+}
+
+func connectWithJournal(ctx context.Context) (*client.Client, error) {
+	journal := os.ExpandEnv("$HOME/wallet.journal") // Every run must find the same file.
+	return connect(ctx, client.WithJournal(journal), client.WithTTL(time.Hour))
 }
 
 // disconnect uses a context of its own, because a signal may have cancelled that of the program.

@@ -65,6 +65,17 @@ func TestRetryGetsTheFirstResultAfterARestart(t *testing.T) {
 	require.Equal(t, []string{"deposit"}, w.historyIDs("a"))
 }
 
+func TestAppliedTransferCannotBeForgotten(t *testing.T) {
+	w := newWallet(t, 1)
+	deposit := transfer{"deposit", bank, "a", 10}
+	require.Equal(t, http.StatusOK, w.post(deposit))
+	w.kill()
+	require.Error(t, w.command("./"+program, "forget", deposit.ID).Run())
+	w.start()
+	require.Equal(t, http.StatusOK, w.post(deposit))
+	require.Equal(t, []string{deposit.ID}, w.historyIDs("a"))
+}
+
 func TestInvalidTransferKeepsItsIDFree(t *testing.T) {
 	w := newWallet(t, 1)
 	for _, invalid := range []transfer{{"", bank, "a", 1}, {"id", bank, "a/b", 1}, {"id", "a", "a", 1}, {"id", "a", bank, -1}} {
@@ -99,6 +110,17 @@ func TestExporterStoresARepeatedTransferOnce(t *testing.T) {
 	}
 	require.Equal(t, []string{"id"}, w.archivedIDs("a"))
 	require.Empty(t, w.historyIDs("a"))
+}
+
+func TestExporterKeepsAnEntryWhoseIDBelongsToAnotherTransfer(t *testing.T) {
+	w := newWallet(t, 1)
+	require.Equal(t, http.StatusOK, w.post(transfer{"id", bank, "a", 1}))
+	require.NoError(t, w.export("0s"))
+	value, err := json.Marshal(entry{transfer{"id", bank, "a", 2}, time.Now()})
+	require.NoError(t, err)
+	w.commit(client.OpPutNext(historyPrefix("a"), value))
+	require.Error(t, w.export("0s"))
+	require.Equal(t, []string{"id"}, w.historyIDs("a"))
 }
 
 func TestLedgerBalancesWhenTheServiceAndTheLeaderAreKilled(t *testing.T) {

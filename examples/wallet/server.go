@@ -30,8 +30,7 @@ var (
 
 // serve runs the HTTP service until ctx is cancelled.
 func serve(ctx context.Context) error {
-	journal := os.ExpandEnv("$HOME/wallet.journal") // Every run must find the same file.
-	c, err := connect(ctx, client.WithJournal(journal), client.WithTTL(time.Hour))
+	c, err := connectWithJournal(ctx)
 	if err != nil {
 		return err
 	}

@@ -3748,8 +3748,11 @@ func (x *JoinLock) GetNoWait() bool {
 
 // CheckLock fails the whole transaction with LOCK_LOST unless the key is first in its lock's queue.
 type CheckLock struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Nodes ignore this field. It tells a client that reads its journal that the program added this
+	// check and expects its result, unlike that of a fence.
+	Explicit      bool `protobuf:"varint,2,opt,name=explicit,proto3" json:"explicit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3789,6 +3792,13 @@ func (x *CheckLock) GetKey() []byte {
 		return x.Key
 	}
 	return nil
+}
+
+func (x *CheckLock) GetExplicit() bool {
+	if x != nil {
+		return x.Explicit
+	}
+	return false
 }
 
 // WatchRequest starts a watch. The node first performs a linearizable read.
@@ -12951,9 +12961,10 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\bJoinLock\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x17\n" +
-	"\ano_wait\x18\x03 \x01(\bR\x06noWait\"\x1d\n" +
+	"\ano_wait\x18\x03 \x01(\bR\x06noWait\"9\n" +
 	"\tCheckLock\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\"\xc5\x02\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x1a\n" +
+	"\bexplicit\x18\x02 \x01(\bR\bexplicit\"\xc5\x02\n" +
 	"\fWatchRequest\x12&\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.kvonce.v1.HelloR\x05hello\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\fR\x05start\x12\x10\n" +

@@ -319,10 +319,13 @@ func (e *engine) registrationRejected(c *call) bool {
 }
 
 // noResponseError returns the error for a call that may or may not have run. If a retry of the call
-// failed authentication or authorization, the error message mentions that failure.
+// was denied or is not supported, the error message mentions that.
 func (c *call) noResponseError(message string) *Error {
 	if isAuthFailure(c.rejection.GetCode()) {
 		message += "; the retry was denied: " + c.rejection.GetMessage()
+	}
+	if c.unsupported != nil {
+		message += "; the retry needs an upgrade of the cluster: " + c.unsupported.GetMessage()
 	}
 	return c.fail(CodeUnanswered, Unknown, message)
 }

@@ -94,6 +94,8 @@ type call struct {
 	disowned bool
 	// cancelling reports that further attempts send a cancellation instead of the request.
 	cancelling bool
+	// unsupported is the rejection that started the cancellation, if any; see cancelUnsupported.
+	unsupported *kvoncev1.Response
 
 	// reissues counts how often the call was moved to a new registration before it had been
 	// applied.

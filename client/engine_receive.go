@@ -194,6 +194,9 @@ func (e *engine) handleWriteResponse(s *stream, sent attempt, r *kvoncev1.Respon
 	if class == nonRetryable && c.attempts.lost && isAuthFailure(r.GetCode()) {
 		class = s.awaitToken(r)
 	}
+	if class == nonRetryable && c.attempts.lost && c.label != "" && needsUpgrade(r) {
+		class = c.cancelUnsupported(r)
+	}
 	if e.recorder != nil {
 		e.recordResponse(c, class, r)
 	}
@@ -209,7 +212,7 @@ func (e *engine) handleWriteResponse(s *stream, sent attempt, r *kvoncev1.Respon
 	case appliedResponseGone:
 		e.finish(c, nil, responseError(c, c.node, r, Applied), responseOverhead)
 	case failed:
-		e.finish(c, nil, responseError(c, c.node, r, NotApplied), responseOverhead)
+		e.finish(c, nil, responseError(c, c.node, c.causeOfFailure(r), NotApplied), responseOverhead)
 	case unknowable:
 		e.finish(c, nil, responseError(c, c.node, r, Unknown), keepResponse)
 	}

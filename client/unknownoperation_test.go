@@ -3,7 +3,9 @@ package client
 import (
 	"context"
 	"maps"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -79,5 +81,36 @@ func TestEmptyOperationIsTheFaultOfTheMessage(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		out := handleOnce(t.Context(), f.Consumer("c", WithMaxAttempts(1)), payment, applying(Op{}))
 		require.ErrorIs(t, out.dead, ErrAttemptsExhausted)
+	})
+}
+
+// The lost attempt cannot have run, but only the log can confirm that it never will.
+func TestUnknownOperationAfterALostAttemptLeavesItsLabelFree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ofOldNode := refuse(kvoncev1.Code_INVALID_ARGUMENT)
+		ofOldNode.response.Message = "then_ops[0] is of an unknown kind"
+		f := newFakeCluster(t, 1)
+		c := f.open(WithJournal(journalPath(t)))
+		for label, rejection := range map[string]action{"hold": refuse(kvoncev1.Code_UNKNOWN_COMMAND), "old": ofOldNode} {
+			var attempts atomic.Int64
+			f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
+				if !isWrite(r) && !isCancel(r) {
+					return serve
+				}
+				// An old node cannot read the cancellation either, until it is upgraded.
+				switch n := attempts.Add(1); {
+				case n == 1:
+					return disconnect
+				case isWrite(r), label == "old" && n < 5:
+					return rejection
+				}
+				return serve
+			})
+			_, err := c.incr(t.Context(), label)
+			requireNotApplied(t, ErrInvalid, err)
+			require.ErrorContains(t, err, "UNKNOWN_COMMAND")
+			requireUnused(t, c, label)
+		}
+		c.crash(t)
 	})
 }

@@ -304,3 +304,25 @@ func TestMessageRejectsATransactionWhoseFenceItWouldIgnore(t *testing.T) {
 		require.Empty(t, f.value("k"))
 	})
 }
+
+func TestWaiterReadsOnlyItsNearestPredecessors(t *testing.T) {
+	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		f.mustLock(f.Client)
+		f.set("page_keys", watchedPredecessors+2)
+		for range 5 * watchedPredecessors {
+			f.enqueue(t.Context(), f.Client)
+		}
+		queue := f.queue()
+		last := len(queue) - 1
+		entry := queueEntry{owner: f.Client, name: "job", key: queue[last]}
+
+		const roundTrip = 10 * time.Millisecond // of virtual time, which counts the requests
+		f.latency.Store(int64(roundTrip))
+		start := time.Now()
+		require.NoError(t, entry.readPredecessors(t.Context()))
+		require.Less(t, time.Since(start), 4*roundTrip)
+		f.latency.Store(0)
+		require.Equal(t, queue[last-watchedPredecessors:last], entry.ahead)
+		require.True(t, entry.more)
+	})
+}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -96,32 +97,43 @@ func (e *queueEntry) watchPredecessors(ctx context.Context) error {
 	return grace.ContextError(ctx)
 }
 
-// readPredecessors reads the queue up to the entry's own key.
+// readPredecessors reads the nearest keys ahead of the entry.
 func (e *queueEntry) readPredecessors(ctx context.Context) error {
-	var keys []string
-	var revision uint64
-	for page, err := range e.owner.Pages(ctx, queuePrefix(e.name), e.key+"\x00", KeysOnly()) {
+	const wanted = 1 + watchedPredecessors + 1 // The last one only shows that there are more.
+	keys, revision, err := e.readBackwards(ctx, wanted)
+	if err != nil {
+		return err
+	}
+	if len(keys) == 0 || keys[0] != e.key {
+		return keyDeleted()
+	}
+	ahead := keys[1:]
+	e.more = len(ahead) > watchedPredecessors
+	e.ahead = ahead[:min(len(ahead), watchedPredecessors)]
+	slices.Reverse(e.ahead)
+	e.revision = revision
+	return nil
+}
+
+// readBackwards returns the queue's keys from that of the entry towards the front, until it has at
+// least the wanted number. The revision is that of the first page, because a watch that starts there
+// also covers the later pages.
+func (e *queueEntry) readBackwards(ctx context.Context, wanted int) (keys []string, revision uint64, err error) {
+	for page, err := range e.owner.Pages(ctx, queuePrefix(e.name), e.key+"\x00", KeysOnly(), Reverse(), Limit(uint64(wanted))) {
 		if err != nil {
-			return err
+			return nil, 0, err
 		}
-		// Keep the first page's revision, because a watch that starts there also covers the later
-		// pages.
-		if revision == 0 {
-			revision = page.Revision
-		}
+		revision = cmp.Or(revision, page.Revision)
 		for _, kv := range page.KeyValues {
 			if inQueue(e.name, kv) {
 				keys = append(keys, kv.Key)
 			}
 		}
+		if len(keys) >= wanted {
+			break
+		}
 	}
-	own := slices.Index(keys, e.key)
-	if own < 0 {
-		return keyDeleted()
-	}
-	first := max(0, own-watchedPredecessors)
-	e.ahead, e.more, e.revision = keys[first:own], first > 0, revision
-	return nil
+	return keys, revision, nil
 }
 
 func (e *queueEntry) removedIn(batch WatchBatch) bool { return removes(batch, e.key) }

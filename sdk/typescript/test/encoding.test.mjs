@@ -54,6 +54,13 @@ test("integers are read and written as plain digits", () => {
   }
 });
 
+test("JSON without an unsafe number is parsed once", (t) => {
+  const original = { key: "log/00000000000000000001-00000", value: '{"id":1234567890123456789}', revision: 2 ** 52 };
+  const spy = t.mock.method(JSON, "parse");
+  assert.deepEqual(parse(JSON.stringify(original)), original);
+  assert.equal(spy.mock.callCount(), 1);
+});
+
 test("a long string of escapes does not overflow the parser", () => {
   const original = ['"\\'.repeat(1 << 19), 2n ** 60n];
   assert.deepEqual(parse(stringify(original)), original);

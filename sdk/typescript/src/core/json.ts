@@ -8,7 +8,8 @@ export type JsonObject = Record<string, unknown>;
 /** Like JSON.parse, but returns a bigint for an integer that is not safe as a number. */
 export function parse(text: string): unknown {
   const rounded: unknown = JSON.parse(text);
-  if (!/\d{16}/.test(text)) return rounded;
+  // Long runs of digits are common inside strings, for example in the keys of putNext.
+  if (!/\d{16}/.test(text) || !hasUnsafeNumber(rounded)) return rounded;
   const prefix = randomUUID();
   let inString = false;
   const quoted = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
@@ -19,6 +20,11 @@ export function parse(text: string): unknown {
   return JSON.parse(quoted, (_, value: unknown) =>
     typeof value === "string" && value.startsWith(prefix) ? BigInt(value.slice(prefix.length)) : value,
   );
+}
+
+function hasUnsafeNumber(value: unknown): boolean {
+  if (typeof value === "number") return Math.abs(value) > Number.MAX_SAFE_INTEGER;
+  return typeof value === "object" && value !== null && Object.values(value).some(hasUnsafeNumber);
 }
 
 /**

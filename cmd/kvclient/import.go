@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/sys/textstream"
@@ -17,8 +18,11 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// importConcurrency is the number of keys in flight, which the client sends in batches.
-const importConcurrency = 32
+// These constants limit the keys in flight, which the client sends in batches.
+const (
+	maxKeysInFlight  = 512
+	maxBytesInFlight = 8 << 20
+)
 
 var importCommand = &command{
 	name: "import", summary: "Create the missing keys of a listing, read as JSON from standard input.",
@@ -63,10 +67,17 @@ func (a *app) importKeys(ctx context.Context) error {
 // createKeys imports a listing that was checked, and had total keys then.
 func (a *app) createKeys(ctx context.Context, c *client.Client, listing io.Reader, total int, created *atomic.Int64) error {
 	group, running := errgroup.WithContext(ctx)
-	group.SetLimit(importConcurrency)
+	inFlight := semaphore.NewWeighted(maxBytesInFlight)
 	read, readErr := kvjson.ReadListing(listing, func(listed *kvoncev1.KeyValue) error {
 		kv := client.KeyValue{Key: string(listed.Key), Value: listed.Value, TTL: fromMs(listed.TtlMs)}
-		group.Go(func() error { return createIfAbsent(ctx, c, kv, created) })
+		weight := weightOf(kv)
+		if err := inFlight.Acquire(running, weight); err != nil {
+			return err
+		}
+		group.Go(func() error {
+			defer inFlight.Release(weight)
+			return createIfAbsent(ctx, c, kv, created)
+		})
 		a.watchdog.Renew()
 		return running.Err()
 	})
@@ -79,6 +90,12 @@ func (a *app) createKeys(ctx context.Context, c *client.Client, listing io.Reade
 		return fmt.Errorf("standard input changed from %d to %d keys during the import", total, read)
 	}
 	return nil
+}
+
+// weightOf returns a key's share of maxBytesInFlight. Its lower bound enforces maxKeysInFlight.
+func weightOf(kv client.KeyValue) int64 {
+	size := int64(len(kv.Key) + len(kv.Value))
+	return min(max(size, maxBytesInFlight/maxKeysInFlight), maxBytesInFlight)
 }
 
 func createIfAbsent(ctx context.Context, c *client.Client, kv client.KeyValue, created *atomic.Int64) error {

@@ -29,6 +29,9 @@ func (c *Client) GetPrefix(ctx context.Context, prefix string, options ...ReadOp
 	if err := o.checkConsistent("get prefix", "GetPrefix"); err != nil {
 		return Page{}, err
 	}
+	if o.read.CountOnly {
+		return Page{}, invalidField("get prefix", errCountOnly.Error())
+	}
 	w := c.newLister("get prefix", prefix, PrefixEnd(prefix), o)
 	w.relists = true
 	var all Page
@@ -47,6 +50,7 @@ func (c *Client) GetPrefix(ctx context.Context, prefix string, options ...ReadOp
 	if o.limit > 0 && uint64(len(all.KeyValues)) > o.limit {
 		all.KeyValues, all.More = all.KeyValues[:o.limit], true
 	}
+	all.Count = uint64(len(all.KeyValues))
 	return all, nil
 }
 
@@ -78,6 +82,13 @@ func (c *Client) consistentPages(ctx context.Context, start, end string, o *read
 			yield(c.page(ctx, start, end, nil))
 			return
 		}
+		if o.read.CountOnly { // A single page has one revision.
+			page, err := c.page(ctx, start, end, []ReadOption{CountOnly()})
+			if err != nil || !page.More {
+				yield(page, err)
+				return
+			}
+		}
 		w := c.newLister("range", start, end, o)
 		err := w.run(ctx, func(b WatchBatch) bool {
 			for page := range o.pagesOf(b, w.node) {
@@ -105,7 +116,8 @@ func (o *readOptions) pagesOf(b WatchBatch, node string) iter.Seq[Page] {
 			for _, e := range rest[:min(size, uint64(len(rest)))] {
 				page.KeyValues = append(page.KeyValues, e.KeyValue)
 			}
-			rest = rest[len(page.KeyValues):]
+			page.Count = uint64(len(page.KeyValues))
+			rest = rest[page.Count:]
 			if page.More = b.More || len(rest) > 0; !yield(page) || len(rest) == 0 {
 				return
 			}

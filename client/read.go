@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"time"
 
@@ -47,6 +48,14 @@ func Limit(n uint64) ReadOption { return func(o *readOptions) { o.limit = n } }
 // KeysOnly omits the values from [Client.List], [Client.Range], [Client.Pages] and [Client.GetPrefix].
 func KeysOnly() ReadOption { return func(o *readOptions) { o.keysOnly = true } }
 
+// CountOnly makes [Client.Pages] count the keys on the node, instead of reading them. Add up the
+// Count fields of the pages. There is only one page, unless the node is older than this client.
+func CountOnly() ReadOption {
+	return func(o *readOptions) { o.read.CountOnly, o.keysOnly = true, true }
+}
+
+var errCountOnly = errors.New("CountOnly returns no keys, so it works only with Pages")
+
 // Reverse makes [Client.List], [Client.Range] and [Client.Pages] start with the last key. The bounds
 // are still [start, end). With [Limit], it finds the newest of many ordered keys at the cost of the
 // keys returned. It cannot be combined with [Consistent] or [Client.GetPrefix].
@@ -76,6 +85,8 @@ type Page struct {
 	Meta
 	Age
 	KeyValues []KeyValue
+	// Count is the number of keys that the page covers, even if [CountOnly] has omitted them.
+	Count uint64
 	// More reports whether the range has more keys after this page.
 	More bool
 }
@@ -137,6 +148,7 @@ func (c *Client) readPage(ctx context.Context, op string, o *readOptions) (Page,
 	}
 	read := r.GetRead()
 	p := Page{Meta: metaOf(node, r), KeyValues: keyValuesOf(read.GetKvs()), More: read.GetMore()}
+	p.Count = max(read.GetCount(), uint64(len(p.KeyValues)))
 	p.AgeKnown = o.read.Consistency == kvoncev1.Consistency_LINEARIZABLE || read.AgeMs != nil
 	p.Age.Age = time.Duration(read.GetAgeMs()) * time.Millisecond
 	return p, nil
@@ -153,6 +165,10 @@ func (c *Client) List(ctx context.Context, prefix string, options ...ReadOption)
 // Range is like [Client.List] for the keys in [start, end). An empty end means no upper bound.
 func (c *Client) Range(ctx context.Context, start, end string, options ...ReadOption) iter.Seq2[KeyValue, error] {
 	return func(yield func(KeyValue, error) bool) {
+		if readOptionsOf(options).read.CountOnly {
+			yield(KeyValue{}, invalidField("range", errCountOnly.Error()))
+			return
+		}
 		remaining, limited := readOptionsOf(options).limit, readOptionsOf(options).limit > 0
 		for page, err := range c.Pages(ctx, start, end, options...) {
 			if err != nil {

@@ -148,6 +148,12 @@ func (s *State) ReadReverse(start, end []byte, limit uint64, keysOnly bool) (pag
 	return s.page(s.keys.descending(string(start), string(end)), limit, keysOnly, record.keyValueForRead)
 }
 
+// CountRange returns the number of unexpired keys in [start, end), without visiting each of them. An
+// empty end means unbounded.
+func (s *State) CountRange(start, end []byte) uint64 {
+	return uint64(s.keys.keys.Count(string(start), string(end), s.time))
+}
+
 // Expirable reports whether the state holds anything that can expire. If it does, cluster time must
 // keep advancing.
 func (s *State) Expirable() bool {

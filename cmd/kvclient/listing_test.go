@@ -115,7 +115,7 @@ func slowPages(a *app, kv client.KeyValue) iter.Seq2[client.Page, error] {
 	return func(yield func(client.Page, error) bool) {
 		for index := uint64(3); index > 0; index-- {
 			time.Sleep(50 * time.Minute)
-			if !yield(client.Page{Meta: client.Meta{Index: index, Node: "n"}, KeyValues: []client.KeyValue{kv}}, a.watchdog.Err()) {
+			if !yield(client.Page{Meta: client.Meta{Index: index, Node: "n"}, KeyValues: []client.KeyValue{kv}, Count: 1}, a.watchdog.Err()) {
 				return
 			}
 		}
@@ -136,14 +136,14 @@ func TestLongKeyListingOutlastsTheTimeoutAndReportsItsStalestPage(t *testing.T) 
 }
 
 func TestCountSumsPages(t *testing.T) {
-	const progress = "kvclient: counted 11 keys so far\n"
+	const progress = "kvclient: counted 20 keys so far\n"
 	for name, c := range map[string]struct {
 		output, stdout, stderr string
 		limit                  uint64
 		err                    error
 	}{
 		"plain":   {stdout: "30\n", stderr: progress},
-		"limit":   {limit: 15, stdout: "15\n", stderr: progress},
+		"limit":   {limit: 15, stdout: "15\n"},
 		"failure": {err: client.ErrUnavailable, stderr: progress},
 		"json":    {output: "json", stdout: `{"count":30,"index":7,"node":"n1","replayed":false,"revision":0,"term":0}` + "\n"},
 	} {
@@ -155,7 +155,7 @@ func TestCountSumsPages(t *testing.T) {
 			err := l.printPages(func(yield func(client.Page, error) bool) {
 				for i := range uint64(3) {
 					time.Sleep(progressInterval * 3 / 4)
-					if !yield(client.Page{Meta: client.Meta{Node: "n1", Index: 7 + i}, KeyValues: make([]client.KeyValue, 10)}, nil) {
+					if !yield(client.Page{Meta: client.Meta{Node: "n1", Index: 7 + i}, Count: 10, More: i < 2}, nil) {
 						return
 					}
 				}

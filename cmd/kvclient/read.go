@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"iter"
+	"math"
 	"strings"
 	"time"
 
@@ -92,7 +94,7 @@ func (a *app) get(ctx context.Context, key string, r readFlags) error {
 var listCommand = &command{
 	name: "list", args: "[PREFIX]", summary: "List the keys that start with a prefix, in byte order.",
 	details: `PREFIX is literal: * is not a wildcard. With -o table, VALUE is empty unless you pass --values.
-Keys are read in pages, so a list or count is not a snapshot unless you pass --consistent.`,
+Keys are read in pages, so a list is not a snapshot unless you pass --consistent.`,
 	examples: "kvclient list\nkvclient list session/ --values --limit 20\nkvclient list accounts/ --values --consistent\n" +
 		"kvclient list session/ --count\nkvclient list orders/ --reverse --limit 1\n" +
 		"kvclient list orders/ --after orders/1041\n",
@@ -133,6 +135,9 @@ func (l *listing) printPrefix(ctx context.Context, prefix string) error {
 	l.prefix = prefix
 	if !l.values {
 		options = append(options, client.KeysOnly())
+	}
+	if l.count {
+		options = append(options, client.CountOnly())
 	}
 	if l.reverse {
 		options = append(options, client.Reverse())
@@ -186,23 +191,37 @@ func (l *listing) printPages(pages iter.Seq2[client.Page, error]) error {
 			return []string{quoted(kv.Key), number(kv.ModRevision), number(kv.Version), quoted(string(kv.Value))}
 		})
 	}
-	return printLines(l.app, l.keys(pages), func(kv *client.KeyValue) []string {
-		if l.values {
-			return []string{quoted(kv.Key), quoted(string(kv.Value))}
+	return l.printPlain(pages)
+}
+
+// printPlain prints each page with one write, as soon as it arrives.
+func (l *listing) printPlain(pages iter.Seq2[client.Page, error]) error {
+	for page, err := range l.untilLimit(pages) {
+		if err = cmp.Or(err, l.outputErr()); err != nil {
+			return err
 		}
-		return []string{quoted(kv.Key)}
-	})
+		var lines strings.Builder
+		for _, kv := range page.KeyValues {
+			lines.WriteString(quoted(kv.Key))
+			if l.values {
+				lines.WriteString("\t" + quoted(string(kv.Value)))
+			}
+			lines.WriteByte('\n')
+		}
+		l.print(lines.String())
+	}
+	return nil
 }
 
 // printCount prints no number after an error, because a partial count looks like a complete one.
 func (l *listing) printCount(pages iter.Seq2[client.Page, error]) error {
 	var count uint64
 	nextProgress := time.Now().Add(progressInterval)
-	for _, err := range l.keys(pages) {
+	for page, err := range l.untilLimit(pages) {
 		if err != nil {
 			return err
 		}
-		if count++; time.Now().After(nextProgress) {
+		if count += page.Count; page.More && time.Now().After(nextProgress) {
 			nextProgress = time.Now().Add(progressInterval)
 			l.hint("counted %d keys so far", count)
 		}
@@ -210,27 +229,54 @@ func (l *listing) printCount(pages iter.Seq2[client.Page, error]) error {
 	return l.printResult(number(count)+"\n", fields{"count": count}.age(l.oldest.Age), l.oldest.Meta)
 }
 
-// keys iterates over the keys up to the limit, and applies --timeout to each page.
+// keys iterates over the keys of untilLimit.
 func (l *listing) keys(pages iter.Seq2[client.Page, error]) iter.Seq2[client.KeyValue, error] {
 	return func(yield func(client.KeyValue, error) bool) {
-		var count uint64
-		for p, err := range pages {
+		for page, err := range l.untilLimit(pages) {
 			if err != nil {
 				yield(client.KeyValue{}, err)
 				return
 			}
-			if l.oldest.Node == "" || p.Index < l.oldest.Index {
-				l.oldest = p
-			}
-			l.watchdog.Renew()
-			for _, kv := range p.KeyValues {
-				if count++; !yield(kv, nil) || count == l.limit {
+			for _, kv := range page.KeyValues {
+				if !yield(kv, nil) {
 					return
 				}
+			}
+		}
+	}
+}
+
+// untilLimit ends the pages at --limit, and applies --timeout to each of them.
+func (l *listing) untilLimit(pages iter.Seq2[client.Page, error]) iter.Seq2[client.Page, error] {
+	return func(yield func(client.Page, error) bool) {
+		limit := cmp.Or(l.limit, math.MaxUint64)
+		var count uint64
+		for page, err := range pages {
+			if err != nil {
+				yield(client.Page{}, err)
+				return
+			}
+			if l.oldest.Node == "" || page.Index < l.oldest.Index {
+				l.oldest = page
+			}
+			l.watchdog.Renew()
+			page = firstKeysOf(page, limit-count)
+			count += page.Count
+			if !yield(page, nil) || count == limit {
+				return
 			}
 		}
 		if count == 0 {
 			l.hintIfPattern(l.prefix)
 		}
 	}
+}
+
+// firstKeysOf shortens a page to at most n keys.
+func firstKeysOf(page client.Page, n uint64) client.Page {
+	if page.Count > n {
+		page.Count, page.More = n, false
+		page.KeyValues = page.KeyValues[:min(n, uint64(len(page.KeyValues)))]
+	}
+	return page
 }

@@ -4621,7 +4621,10 @@ type Read struct {
 	//	*Read_Client
 	//	*Read_Locks
 	//	*Read_ReverseRange
-	Kind          isRead_Kind `protobuf_oneof:"kind"`
+	Kind isRead_Kind `protobuf_oneof:"kind"`
+	// For a range in either direction: return the number of all its keys in ReadResult.count, instead
+	// of a page. A node that does not know this field returns the page.
+	CountOnly     bool `protobuf:"varint,10,opt,name=count_only,json=countOnly,proto3" json:"count_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4738,6 +4741,13 @@ func (x *Read) GetReverseRange() *Range {
 		}
 	}
 	return nil
+}
+
+func (x *Read) GetCountOnly() bool {
+	if x != nil {
+		return x.CountOnly
+	}
+	return false
 }
 
 type isRead_Kind interface {
@@ -5674,11 +5684,13 @@ type ReadResult struct {
 	Kvs  []*KeyValue `protobuf:"bytes,2,rep,name=kvs,proto3" json:"kvs,omitempty"`
 	More bool        `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	// For serializable reads: age of the state in milliseconds; absent when unknown.
-	AgeMs         *uint64      `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`
-	Inbox         *InboxView   `protobuf:"bytes,5,opt,name=inbox,proto3" json:"inbox,omitempty"`
-	Access        *Access      `protobuf:"bytes,6,opt,name=access,proto3" json:"access,omitempty"`
-	Client        *ClientView  `protobuf:"bytes,7,opt,name=client,proto3" json:"client,omitempty"`
-	Locks         []*LockEntry `protobuf:"bytes,8,rep,name=locks,proto3" json:"locks,omitempty"`
+	AgeMs  *uint64      `protobuf:"varint,4,opt,name=age_ms,json=ageMs,proto3,oneof" json:"age_ms,omitempty"`
+	Inbox  *InboxView   `protobuf:"bytes,5,opt,name=inbox,proto3" json:"inbox,omitempty"`
+	Access *Access      `protobuf:"bytes,6,opt,name=access,proto3" json:"access,omitempty"`
+	Client *ClientView  `protobuf:"bytes,7,opt,name=client,proto3" json:"client,omitempty"`
+	Locks  []*LockEntry `protobuf:"bytes,8,rep,name=locks,proto3" json:"locks,omitempty"`
+	// See Read.count_only.
+	Count         uint64 `protobuf:"varint,9,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5767,6 +5779,13 @@ func (x *ReadResult) GetLocks() []*LockEntry {
 		return x.Locks
 	}
 	return nil
+}
+
+func (x *ReadResult) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
 }
 
 // InboxCall is an operation on one message of a consumer. The outcome APPLIED means only that the
@@ -13041,7 +13060,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\bsettings\x18\x01 \x03(\v2\x1e.kvonce.v1.SetSettings.SettingR\bsettings\x1a3\n" +
 	"\aSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value\"\xab\x03\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value\"\xca\x03\n" +
 	"\x04Read\x128\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x16.kvonce.v1.ConsistencyR\vconsistency\x12\x1c\n" +
 	"\n" +
@@ -13052,7 +13071,10 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x06access\x18\x06 \x01(\v2\x15.kvonce.v1.AccessReadH\x00R\x06access\x12/\n" +
 	"\x06client\x18\a \x01(\v2\x15.kvonce.v1.ClientReadH\x00R\x06client\x12,\n" +
 	"\x05locks\x18\b \x01(\v2\x14.kvonce.v1.LocksReadH\x00R\x05locks\x127\n" +
-	"\rreverse_range\x18\t \x01(\v2\x10.kvonce.v1.RangeH\x00R\freverseRangeB\x06\n" +
+	"\rreverse_range\x18\t \x01(\v2\x10.kvonce.v1.RangeH\x00R\freverseRange\x12\x1d\n" +
+	"\n" +
+	"count_only\x18\n" +
+	" \x01(\bR\tcountOnlyB\x06\n" +
 	"\x04kind\"\f\n" +
 	"\n" +
 	"AccessRead\"\x9a\x01\n" +
@@ -13127,7 +13149,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\x12\x16\n" +
 	"\x06window\x18\x03 \x01(\x04R\x06window\x12\x18\n" +
 	"\aordered\x18\x04 \x01(\bR\aordered\x12 \n" +
-	"\vincarnation\x18\x05 \x01(\fR\vincarnation\"\xbc\x02\n" +
+	"\vincarnation\x18\x05 \x01(\fR\vincarnation\"\xd2\x02\n" +
 	"\n" +
 	"ReadResult\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
@@ -13137,7 +13159,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05inbox\x18\x05 \x01(\v2\x14.kvonce.v1.InboxViewR\x05inbox\x12)\n" +
 	"\x06access\x18\x06 \x01(\v2\x11.kvonce.v1.AccessR\x06access\x12-\n" +
 	"\x06client\x18\a \x01(\v2\x15.kvonce.v1.ClientViewR\x06client\x12*\n" +
-	"\x05locks\x18\b \x03(\v2\x14.kvonce.v1.LockEntryR\x05locksB\t\n" +
+	"\x05locks\x18\b \x03(\v2\x14.kvonce.v1.LockEntryR\x05locks\x12\x14\n" +
+	"\x05count\x18\t \x01(\x04R\x05countB\t\n" +
 	"\a_age_ms\"\xb6\a\n" +
 	"\tInboxCall\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\fR\bconsumer\x12\x1f\n" +

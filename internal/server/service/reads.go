@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -112,6 +113,10 @@ func (q *requestHandler) respondToRead(view *fsm.State, claim access.Claim, m *k
 
 func readResponse(view *fsm.State, m *kvoncev1.Read) *kvoncev1.Response {
 	result := &kvoncev1.ReadResult{Revision: view.Revision()}
+	if keys := cmp.Or(m.GetRange(), m.GetReverseRange()); keys != nil && m.GetCountOnly() {
+		result.Count = view.CountRange(keys.GetStart(), keys.GetEnd())
+		return responseToRead(view, result)
+	}
 	switch k := m.GetKind().(type) {
 	case *kvoncev1.Read_Get:
 		if kv, ok := view.Read(k.Get.GetKey()); ok {

@@ -179,7 +179,7 @@ func (c *change[R]) cut(n *node[R], from, to string, now uint64) *node[R] {
 	if n.leaf() {
 		left.records = make([]R, 0, full)
 		for _, r := range n.records {
-			if r.Key() < from || (to != "" && r.Key() >= to) || lastOf(r) < now {
+			if !isLiveIn(r, from, to, now) {
 				left.records = append(left.records, r)
 			}
 		}
@@ -200,20 +200,9 @@ func (c *change[R]) cut(n *node[R], from, to string, now uint64) *node[R] {
 }
 
 func (c *change[R]) cutBranches(n *node[R], from, to string, now uint64) []branch[R] {
-	first, last := n.branch(from), len(n.branches)-1
-	if to != "" {
-		last = n.branch(to)
-	}
 	left := make([]branch[R], 0, full)
 	for i, b := range n.branches {
-		if first <= i && i <= last {
-			low, high := "", "" // cut the whole child, unless it contains an end of the range
-			if i == first {
-				low = from
-			}
-			if i == last {
-				high = to
-			}
+		if low, high, overlaps := n.partOf(i, from, to); overlaps {
 			b.node = c.cut(b.node, low, high, now)
 		}
 		if b.node != nil {

@@ -174,3 +174,41 @@ func (n *node[R]) descend(before string, f func(R) bool) bool {
 	}
 	return true
 }
+
+func (n *node[R]) count(from, to string, now uint64) (count int) {
+	if from == "" && to == "" && n.total.last >= now {
+		return n.total.count
+	}
+	for _, r := range n.records {
+		if isLiveIn(r, from, to, now) {
+			count++
+		}
+	}
+	for i, b := range n.branches {
+		if low, high, overlaps := n.partOf(i, from, to); overlaps {
+			count += b.node.count(low, high, now)
+		}
+	}
+	return count
+}
+
+// isLiveIn reports whether a record is in [from, to) and has not expired.
+func isLiveIn[R Canonical](r R, from, to string, now uint64) bool {
+	return r.Key() >= from && (to == "" || r.Key() < to) && lastOf(r) >= now
+}
+
+// partOf returns the part of the range [from, to) that child i covers. A bound is empty unless the
+// child contains that end of the range.
+func (n *node[R]) partOf(i int, from, to string) (low, high string, overlaps bool) {
+	first, last := n.branch(from), len(n.branches)-1
+	if to != "" {
+		last = n.branch(to)
+	}
+	if i == first {
+		low = from
+	}
+	if i == last {
+		high = to
+	}
+	return low, high, first <= i && i <= last
+}

@@ -74,6 +74,11 @@ func (t *Ranges[R]) Ascend(from string, f func(R) bool) { t.root.ascend(from, f)
 // empty key means no upper bound. f must not modify the table.
 func (t *Ranges[R]) Descend(before string, f func(R) bool) { t.root.descend(before, f) }
 
+// Count returns the number of records in [from, to) that have not expired at the given time. An
+// empty "to" argument means no upper bound. It visits only the ends of the range, and the nodes that
+// have an expired record.
+func (t *Ranges[R]) Count(from, to string, now uint64) int { return t.root.count(from, to, now) }
+
 // Set stores a record, and returns the one that it replaced, or "" if there was none.
 func (t *Ranges[R]) Set(r R) (old R) {
 	c := t.change()

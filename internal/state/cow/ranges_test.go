@@ -141,6 +141,7 @@ func TestRangesTableMatchesReferenceMap(t *testing.T) {
 				maps.DeleteFunc(p.plain, func(k string, r timed) bool {
 					return k >= from && (to == "" || k < to) && (r.Deadline() == 0 || r.Deadline() > deadline)
 				})
+				require.Equal(t, before-len(p.plain), p.table.Count(from, to, deadline))
 				require.Equal(t, before-len(p.plain), p.table.DeleteRange(from, to, deadline))
 			case 4:
 				for i := range many {

@@ -53,7 +53,7 @@ func (m *harness) startBackground(traffic context.Context) (*background, error) 
 		b.batches.Start(traffic, workload.PlainSender, workload.JournalSender, workload.HandleSender)
 	}
 	if m.scenario.Expect.Bookings > 0 {
-		b.entries = &workload.Entries{Recorder: m.recorder, Seed: m.options.Seed, Open: open,
+		b.entries = &workload.Entries{Recorder: m.recorder, Seed: m.options.Seed, Open: open, Pause: 400 * time.Millisecond,
 			Journal: filepath.Join(m.cluster.Nodes()[0].Dir(), "entries.journal")}
 		b.entries.Start(traffic)
 	}

@@ -125,7 +125,7 @@ func (r *round) startBatches(traffic context.Context) finisher {
 func (r *round) startEntries(traffic context.Context) finisher {
 	r.basis.Expect.Bookings = 20
 	entries := &workload.Entries{Recorder: r.recorder, Seed: r.seed, Open: r.openWriter,
-		Journal: filepath.Join(r.dir, "entries.journal")}
+		Pause: time.Second, Journal: filepath.Join(r.dir, "entries.journal")}
 	entries.Start(traffic)
 	return entries.Finish
 }

@@ -11,13 +11,9 @@ import (
 	"github.com/kvonce/kvonce/jepsen/history"
 )
 
-const (
-	// entriesPause is the mean time between the calls of each writer and reader.
-	entriesPause = 400 * time.Millisecond
-	// doomedBookings takes the readers further than a restored cluster would get with its first
-	// entries, if it continued from the backup's revision.
-	doomedBookings = 300
-)
+// doomedBookings takes the readers further than a restored cluster would get with its first
+// entries, if it continued from the backup's revision.
+const doomedBookings = 300
 
 // Entries is a workload that creates entries with put_next, while a reader and an exporter follow
 // them by key. Below feature level 8, all of its writes fail. Call Start, then Finish or Close.
@@ -27,6 +23,8 @@ type Entries struct {
 	Open     Opener
 	// Journal is the path of the journaled writer's journal.
 	Journal string
+	// Pause is the mean time between the calls of each writer and reader.
+	Pause time.Duration
 
 	readers []*entryReader
 	halt    context.CancelFunc
@@ -117,4 +115,4 @@ func (e *Entries) withClients(ctx context.Context, live func(*client.Client), op
 	}
 }
 
-func pauseBetweenEntries(ctx context.Context) { Sleep(ctx, rand.N(2*entriesPause)) }
+func (e *Entries) pause(ctx context.Context) { Sleep(ctx, rand.N(2*e.Pause)) }

@@ -24,7 +24,7 @@ type entryReader struct {
 
 func (r *entryReader) run(ctx context.Context) {
 	r.withClients(ctx, func(c *client.Client) {
-		for ; ctx.Err() == nil; pauseBetweenEntries(ctx) {
+		for ; ctx.Err() == nil; r.pause(ctx) {
 			var options []client.ReadOption
 			if rand.N(2) == 0 { // The read may then be stale, and may end within a transaction.
 				options = append(options, client.Serializable(), client.Limit(1+rand.N[uint64](8)))

@@ -58,7 +58,7 @@ func (w *entryWriter) live(ctx context.Context, c *client.Client) {
 	if w.interrupted != nil {
 		w.recall(ctx, c)
 	}
-	for ; ctx.Err() == nil; pauseBetweenEntries(ctx) {
+	for ; ctx.Err() == nil; w.pause(ctx) {
 		switch w.name {
 		case txnWriter:
 			w.commit(ctx, c, w.newBooking())

@@ -29,6 +29,9 @@ func (r *Replica) watchMembership(ctx context.Context) {
 	every(ctx, membershipCheckInterval, func(ctx context.Context) {
 		c := r.Members()
 		_, member := r.memberByID(string(r.config.ID))
+		if !member && !r.HasJoined() {
+			return // The entry that adds this node may have been lost, and the operator can add it again.
+		}
 		removed := len(c.Servers) > 0 && (!member || r.Leader() == nil) && r.leaderConfirmsRemoval(ctx)
 		if missing++; !removed {
 			missing = 0

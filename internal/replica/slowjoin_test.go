@@ -37,3 +37,33 @@ func TestSlowJoinIsNotMistakenForRemoval(t *testing.T) {
 		require.Empty(t, m.Fatal)
 	})
 }
+
+// A leader can start to replicate to a new node, and then lose the entry that adds it. The removal
+// in this test leaves the same state.
+func TestNodeThatWasNeverAMemberCanStillBeAdded(t *testing.T) {
+	t.Parallel()
+	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
+		l := c.Leader()
+		for i := range 100 { // enough data for several RPCs
+			require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{}, Put(fmt.Sprint(i), strings.Repeat("v", 40<<10))).Code)
+		}
+		m := &Node{ID: "n2:1", Disk: raft.NewInmemStore(), Snapshots: NewSnapshots(), Tuning: Tuning(),
+			Slow: 500 * time.Millisecond, Joins: true}
+		c.Start(m)
+		defer c.Crash(m)
+		require.NoError(t, l.AddMember(timeoutCtx(t), m.ID, m.ID))
+		require.Eventually(t, func() bool { return m.View().Born() }, time.Minute, time.Millisecond)
+		c.Isolate(m)
+		require.NoError(t, l.RemoveMember(timeoutCtx(t), m.ID))
+		c.Restart(l) // This ends Raft's last attempt to replicate to the node.
+		c.Leader()
+		<-time.After(time.Minute)
+		require.False(t, m.HasJoined())
+		require.Empty(t, m.Fatal)
+
+		c.Heal(m)
+		require.NoError(t, l.AddMember(timeoutCtx(t), m.ID, m.ID))
+		c.Applied(m, l)
+		require.Len(t, m.Members().Servers, 2)
+	})
+}

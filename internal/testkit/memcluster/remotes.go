@@ -78,11 +78,11 @@ func (r *remotes) Succession(ctx context.Context, id, leader string, term uint64
 
 // Status implements replica.Remotes.
 func (r *remotes) Status(_ context.Context, address string) (*kvoncev1.StatusResponse, error) {
-	k, _, err := r.at(address, ":client")
+	_, s, err := r.at(address, ":client")
 	if err != nil {
 		return nil, err
 	}
-	return &kvoncev1.StatusResponse{AppliedIndex: k.View().Index(), Role: k.Role()}, nil
+	return s.Describe(), nil
 }
 
 // PeerStatus implements service.Remotes.

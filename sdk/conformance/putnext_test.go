@@ -136,6 +136,7 @@ func testListAfter(e *env) {
 	require.Equal(e, keys, keysOf(resultOf[[]entry](list(""))))
 	require.Equal(e, keys[1:], keysOf(resultOf[[]entry](list(keys[0]))))
 	require.Empty(e, resultOf[[]entry](list(keys[len(keys)-1])))
+	list(strings.TrimPrefix(keys[0], prefix)).failsWith(failure{Code: "INVALID_ARGUMENT", Outcome: "not_applied"})
 
 	e.send("delete", object{"key": binary(keys[1])}).succeeds()
 	require.Equal(e, keys[2:], keysOf(resultOf[[]entry](list(keys[1], object{"keys_only": true}))))

@@ -181,7 +181,7 @@ export class Client {
     checkFields("options", options, [...CALL_OPTIONS, "prefix", "start", "startAfter", "end", "keysOnly", "reverse"]);
     const keysOnly = optional("keysOnly", options.keysOnly, checkBoolean) ?? false;
     const prefix = optional("prefix", options.prefix, queryValue);
-    const start = startOf(options);
+    const start = startOf(options, prefix ?? "");
     const end = optional("end", options.end, queryValue) ?? "";
     const reverse = optional("reverse", options.reverse, checkBoolean) ?? false;
     const fixed = { keys_only: keysOnly || undefined, reverse: reverse || undefined };
@@ -383,12 +383,15 @@ function pathSegment(key: Data): string {
 }
 
 /** Returns the first key of a listing as a query value. */
-function startOf(options: ListOptions): string | undefined {
+function startOf(options: ListOptions, prefix: string): string | undefined {
   const start = optional("start", options.start, queryValue);
   const after = optional("startAfter", options.startAfter, queryValue);
   if (after === undefined) return start;
   if (start || options.reverse) {
     throw invalid("startAfter cannot be combined with start or reverse; resume a reverse listing with end");
+  }
+  if (after !== "" && !after.startsWith(prefix)) {
+    throw invalid("startAfter must be a whole key that starts with the prefix");
   }
   return `${after}%00`;
 }

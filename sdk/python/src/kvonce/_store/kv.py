@@ -64,7 +64,10 @@ class Listing:
         if start_after is not None:
             if self._start or self._reverse:
                 raise invalid("start_after cannot be combined with start or reverse; resume a reverse listing with end")
-            self._start = to_bytes("start_after", start_after) + b"\0"
+            after = to_bytes("start_after", start_after)
+            if after and not after.startswith(self._prefix):
+                raise invalid("start_after must be a whole key that starts with the prefix")
+            self._start = after + b"\0"
         self._reverse_limit = _REVERSE_GROWTH
         self._timeout = cluster.timeout_or_default(timeout)
 

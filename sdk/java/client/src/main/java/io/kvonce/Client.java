@@ -129,6 +129,10 @@ public final class Client implements AutoCloseable {
 
     /** Like {@link #listAfter(String, String)}, optionally without the values. */
     public Stream<Entry> listAfter(byte[] prefix, byte[] key, boolean keysOnly) {
+        boolean hasPrefix = Arrays.equals(Arrays.copyOf(key, Math.min(key.length, prefix.length)), prefix);
+        if (key.length > 0 && !hasPrefix) {
+            throw KvonceException.invalid("the key must be a whole key that starts with the prefix");
+        }
         byte[] successor = Arrays.copyOf(key, key.length + 1); // the key and a zero byte
         return list(prefix, successor, keysOnly);
     }

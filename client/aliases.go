@@ -16,8 +16,8 @@ type Outcome = consume.Outcome
 // Code is a string that identifies why a call failed, such as NOT_A_NUMBER. See [consume.Code].
 type Code = consume.Code
 
-// Error describes a failed call. Its main fields are Op, Code, Outcome, Message and RetryAfter.
-// See [consume.Error].
+// Error describes a failed call. Its main fields are Op, Code, Outcome, Message, RetryAfter and Key
+// (at which a transaction failed). See [consume.Error].
 //
 //	go doc github.com/kvonce/kvonce/client/consume.Error
 type Error = consume.Error
@@ -37,7 +37,7 @@ type KeyValue = consume.KeyValue
 
 // OpResult is the result of one operation. Its main fields are Number (the value after an
 // increment), Previous (the *[KeyValue] that [OpGet] read, or nil), KeyValues (the page that
-// [OpRange] read), Deleted and Length. See [consume.OpResult].
+// [OpRange] read), Key (which [OpPutNext] created), Deleted and Length. See [consume.OpResult].
 //
 //	go doc github.com/kvonce/kvonce/client/consume.OpResult
 type OpResult = consume.OpResult

@@ -3,25 +3,20 @@ package main
 import (
 	"context"
 	"database/sql"
-	"fmt"
 	"time"
 
 	_ "modernc.org/sqlite"
 )
 
-// The primary key is the transfer's ID, and not the entry's key. If a restore loses a transfer and
-// it runs again, it gets another key.
-const (
-	archiveSchema = `
-		CREATE TABLE IF NOT EXISTS entries (
-			account TEXT, id TEXT, key TEXT, payer TEXT, payee TEXT, amount INTEGER, time TEXT,
-			PRIMARY KEY (account, id));
-		CREATE INDEX IF NOT EXISTS entries_in_order ON entries (account, key)`
-	storeEntry = `
-		INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?)
-		ON CONFLICT (account, id) DO UPDATE SET key = max(key, excluded.key)
-		WHERE (payer, payee, amount) = (excluded.payer, excluded.payee, excluded.amount)`
-)
+// If a restore loses a transfer and it runs again, it has two entries. The view counts it once. The
+// table keeps both, because an ID that ran twice by mistake looks the same and must leave a trace.
+const archiveSchema = `
+	CREATE TABLE IF NOT EXISTS entries (
+		account TEXT, key TEXT, id TEXT, payer TEXT, payee TEXT, amount INTEGER, time TEXT,
+		PRIMARY KEY (account, key, id));
+	CREATE VIEW IF NOT EXISTS transfers AS
+		SELECT account, max(key) AS key, id, payer, payee, amount, time FROM entries
+		GROUP BY account, id, payer, payee, amount`
 
 // archive holds the exported entries of all accounts.
 type archive struct{ db *sql.DB }
@@ -45,29 +40,22 @@ func (a *archive) lastKey(ctx context.Context, account string) (key string, err 
 	return key, err
 }
 
-// store adds entries of an account in one transaction.
+// store adds entries of an account in one transaction, and skips those that it has.
 func (a *archive) store(ctx context.Context, account string, entries []storedEntry) error {
 	tx, err := a.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback()
+	insert, err := tx.PrepareContext(ctx, "INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO NOTHING")
+	if err != nil {
+		return err
+	}
 	for _, e := range entries {
-		if err := insert(ctx, tx, account, e); err != nil {
+		_, err := insert.ExecContext(ctx, account, e.Key, e.ID, e.From, e.To, e.Amount, e.Time.Format(time.RFC3339Nano))
+		if err != nil {
 			return err
 		}
 	}
 	return tx.Commit()
-}
-
-func insert(ctx context.Context, tx *sql.Tx, account string, e storedEntry) error {
-	r, err := tx.ExecContext(ctx, storeEntry, account, e.ID, e.Key, e.From, e.To, e.Amount, e.Time.Format(time.RFC3339Nano))
-	if err != nil {
-		return err
-	}
-	stored, err := r.RowsAffected()
-	if err == nil && stored == 0 {
-		return fmt.Errorf("the archive has another transfer with the ID of %q", e.Key)
-	}
-	return err
 }

@@ -21,7 +21,7 @@ type exporter struct {
 	cutoff  time.Time // older entries are deleted from the cluster
 }
 
-// export runs the exporter once for every account. One failed account does not stop the others.
+// export runs the exporter once for every account. A problem with one account does not stop the others.
 func export(ctx context.Context, cutoff time.Time) error {
 	a, err := openArchive(ctx, os.ExpandEnv("$HOME/wallet.db"))
 	if err != nil {
@@ -35,15 +35,30 @@ func export(ctx context.Context, cutoff time.Time) error {
 	defer disconnect(c)
 
 	x := exporter{c, a, cutoff}
+	accounts, err := x.listAccounts(ctx)
+	if err != nil {
+		return err
+	}
 	var failures error
-	for kv, err := range c.List(ctx, balancePrefix, client.KeysOnly()) {
-		if err != nil {
-			return errors.Join(failures, err)
-		}
-		account := strings.TrimPrefix(kv.Key, balancePrefix)
+	for _, account := range accounts {
 		failures = errors.Join(failures, x.exportAccount(ctx, account))
+		if errors.Is(failures, client.ErrUnavailable) {
+			break
+		}
 	}
 	return failures
+}
+
+func (x exporter) listAccounts(ctx context.Context) (accounts []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for kv, err := range x.client.List(ctx, balancePrefix, client.KeysOnly()) {
+		if err != nil {
+			return nil, err
+		}
+		accounts = append(accounts, strings.TrimPrefix(kv.Key, balancePrefix))
+	}
+	return accounts, nil
 }
 
 func (x exporter) exportAccount(ctx context.Context, account string) error {
@@ -86,13 +101,20 @@ func (x exporter) deleteOld(ctx context.Context, account string) (deleted uint64
 		if err := x.archive.store(ctx, account, old); err != nil {
 			return deleted, err
 		}
-		end := old[len(old)-1].Key + "\x00" // Ending at the prefix's end would delete newer entries.
-		r, err := x.client.DeleteRange(ctx, historyPrefix(account), end)
+		r, err := x.deleteThrough(ctx, account, old[len(old)-1].Key)
 		if err != nil {
 			return deleted, err
 		}
 		deleted += r.Deleted
 	}
+}
+
+// deleteThrough deletes an account's entries up to and including a key.
+func (x exporter) deleteThrough(ctx context.Context, account, last string) (client.DeleteResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	end := last + "\x00" // Ending at the prefix's end would delete newer entries.
+	return x.client.DeleteRange(ctx, historyPrefix(account), end)
 }
 
 // untilCutoff returns the entries before the first one that is too recent to delete.

@@ -11,9 +11,6 @@ import (
 // forget frees the IDs of transfers that a restore may have lost. The operator must have checked
 // that they are missing from the cluster's history, or their retries move the money twice.
 func forget(ctx context.Context, ids []string) error {
-	if len(ids) == 0 {
-		return errUsage
-	}
 	c, err := connectWithJournal(ctx)
 	if err != nil {
 		return err

@@ -20,6 +20,8 @@ type storedEntry struct {
 // readHistory returns up to limit entries of an account that follow a key, oldest first. To read
 // from the start, pass an empty key.
 func readHistory(ctx context.Context, c *client.Client, account, after string, limit uint64) ([]storedEntry, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
 	prefix := historyPrefix(account)
 	start := max(prefix, after+"\x00") // the smallest possible key after that one
 	entries := []storedEntry{}

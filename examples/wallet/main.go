@@ -36,18 +36,26 @@ func run(args []string) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	switch args[0] {
-	case "serve":
+	command, args := args[0], args[1:]
+	switch {
+	case command == "serve" && len(args) == 0:
 		return serve(ctx)
-	case "export":
-		flags := flag.NewFlagSet("wallet export", flag.ExitOnError)
-		keep := flags.Duration("keep", 30*24*time.Hour, "how long an entry stays in the cluster")
-		_ = flags.Parse(args[1:]) // exits on an error
-		return export(ctx, time.Now().Add(-*keep))
-	case "forget":
-		return forget(ctx, args[1:])
+	case command == "export":
+		return runExport(ctx, args)
+	case command == "forget" && len(args) > 0:
+		return forget(ctx, args)
 	}
 	return errUsage
+}
+
+func runExport(ctx context.Context, args []string) error {
+	flags := flag.NewFlagSet("wallet export", flag.ExitOnError)
+	keep := flags.Duration("keep", 30*24*time.Hour, "how long an entry stays in the cluster, such as 72h")
+	_ = flags.Parse(args) // exits on an error
+	if flags.NArg() > 0 {
+		return errUsage
+	}
+	return export(ctx, time.Now().Add(-*keep))
 }
 
 func connect(ctx context.Context, options ...client.Option) (*client.Client, error) {
@@ -57,6 +65,7 @@ func connect(ctx context.Context, options ...client.Option) (*client.Client, err
 
 func connectWithJournal(ctx context.Context) (*client.Client, error) {
 	journal := os.ExpandEnv("$HOME/wallet.journal") // Every run must find the same file.
+	// If the service is down for longer than its TTL, only the outcomes of its last transfers remain.
 	return connect(ctx, client.WithJournal(journal), client.WithTTL(time.Hour))
 }
 

@@ -95,32 +95,22 @@ func TestExporterStopsAtAStrayKeyAndResumesWithoutIt(t *testing.T) {
 	w.commit(client.OpDelete(stray))
 	require.Equal(t, http.StatusOK, w.post(transfer{"second", bank, "a", 1}))
 	require.NoError(t, w.export("1h"))
-	require.Equal(t, []string{"first", "second"}, w.archivedIDs("a"))
+	require.Equal(t, []string{"first", "second"}, w.archivedIDs("entries", "a"))
 	require.Equal(t, []string{"first", "second"}, w.historyIDs("a"))
 }
 
-// That happens if a restore loses a transfer that was exported.
-func TestExporterStoresARepeatedTransferOnce(t *testing.T) {
+// An ID runs again if a restore loses its transfer, or if the journal loses its label.
+func TestArchiveKeepsEveryEntryOfAnIDAndCountsARepeatOnce(t *testing.T) {
 	w := newWallet(t, 1)
-	value, err := json.Marshal(entry{transfer{"id", bank, "a", 1}, time.Now()})
-	require.NoError(t, err)
-	for range 2 {
-		w.commit(client.OpIncrement(balancePrefix+"a", 1), client.OpPutNext(historyPrefix("a"), value))
+	for _, amount := range []int64{1, 1, 2} {
+		value, err := json.Marshal(entry{transfer{"id", bank, "a", amount}, time.Now()})
+		require.NoError(t, err)
+		w.commit(client.OpIncrement(balancePrefix+"a", amount), client.OpPutNext(historyPrefix("a"), value))
 		require.NoError(t, w.export("0s"))
 	}
-	require.Equal(t, []string{"id"}, w.archivedIDs("a"))
 	require.Empty(t, w.historyIDs("a"))
-}
-
-func TestExporterKeepsAnEntryWhoseIDBelongsToAnotherTransfer(t *testing.T) {
-	w := newWallet(t, 1)
-	require.Equal(t, http.StatusOK, w.post(transfer{"id", bank, "a", 1}))
-	require.NoError(t, w.export("0s"))
-	value, err := json.Marshal(entry{transfer{"id", bank, "a", 2}, time.Now()})
-	require.NoError(t, err)
-	w.commit(client.OpPutNext(historyPrefix("a"), value))
-	require.Error(t, w.export("0s"))
-	require.Equal(t, []string{"id"}, w.historyIDs("a"))
+	require.Len(t, w.archivedIDs("entries", "a"), 3)
+	require.Len(t, w.archivedIDs("transfers", "a"), 2)
 }
 
 func TestLedgerBalancesWhenTheServiceAndTheLeaderAreKilled(t *testing.T) {
@@ -162,7 +152,7 @@ func TestLedgerBalancesWhenTheServiceAndTheLeaderAreKilled(t *testing.T) {
 	}
 	require.Len(t, accepted, funds)
 	exportAll()
-	require.ElementsMatch(t, accepted, w.archivedIDs("b"))
+	require.ElementsMatch(t, accepted, w.archivedIDs("entries", "b"))
 	balance, err := w.client.Get(t.Context(), balancePrefix+"b")
 	require.NoError(t, err)
 	require.Equal(t, fmt.Sprint(funds), string(balance.Value))
@@ -284,11 +274,11 @@ func (w *wallet) historyIDs(account string) (ids []string) {
 	return ids
 }
 
-func (w *wallet) archivedIDs(account string) (ids []string) {
+func (w *wallet) archivedIDs(table, account string) (ids []string) {
 	a, err := openArchive(w.t.Context(), filepath.Join(w.dir, "wallet.db"))
 	require.NoError(w.t, err)
 	defer a.db.Close()
-	rows, err := a.db.Query("SELECT id FROM entries WHERE account = ? ORDER BY key", account)
+	rows, err := a.db.Query("SELECT id FROM "+table+" WHERE account = ? ORDER BY key", account)
 	require.NoError(w.t, err)
 	defer rows.Close()
 	for rows.Next() {

@@ -109,9 +109,7 @@ func (s service) getHistory(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "after must be the key of one of this account's entries", http.StatusBadRequest)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
-	defer cancel()
-	entries, err := readHistory(ctx, s.client, account, after, entriesPerPage)
+	entries, err := readHistory(r.Context(), s.client, account, after, entriesPerPage)
 	if err != nil {
 		logFailure("history of "+account, err)
 		http.Error(w, "the history is unavailable", http.StatusServiceUnavailable)

@@ -34,11 +34,8 @@ func parseLedger(args []string) (o ledgerOptions, err error) {
 
 // run compares the ways to write transfers with their entries, and prints a table.
 func (o ledgerOptions) run(ctx context.Context, dir string, port int) error {
-	logf("building kvnode and etcd; the first time takes minutes")
-	for _, s := range systems {
-		if err := build(ctx, filepath.Join(dir, s.name), s); err != nil {
-			return err
-		}
+	if err := buildSystems(ctx, dir); err != nil {
+		return err
 	}
 	table := "| Writers | Method | Transfers/s | `put_next` / this method |\n|---|---|---|---|\n"
 	for _, writers := range ledgerWriters {

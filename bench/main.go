@@ -156,11 +156,8 @@ func validateCommon(args []string, rounds int, duration time.Duration) error {
 }
 
 func (o options) run(ctx context.Context, dir string, port int) error {
-	logf("building kvnode and etcd; the first time takes minutes")
-	for _, s := range systems {
-		if err := build(ctx, filepath.Join(dir, s.name), s); err != nil {
-			return err
-		}
+	if err := buildSystems(ctx, dir); err != nil {
+		return err
 	}
 	var r results
 	e, err := newEncryption(filepath.Join(dir, "certs"))
@@ -201,6 +198,17 @@ func (o options) run(ctx context.Context, dir string, port int) error {
 		}
 	}
 	return r.write(os.Stdout, o.output)
+}
+
+// buildSystems builds the server of each system in dir, under the system's name.
+func buildSystems(ctx context.Context, dir string) error {
+	logf("building kvnode and etcd; the first time takes minutes")
+	for _, s := range systems {
+		if err := build(ctx, filepath.Join(dir, s.name), s); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // build omits C code, as the releases of both systems do.

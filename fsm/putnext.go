@@ -38,7 +38,8 @@ func (s *State) putNext(op *Op, position int, out *OpResult) *Answer {
 	if !IsValidPrefix(op.Key) {
 		return failed(InvalidCommand, 0, DetailPrefix)
 	}
-	key := fmt.Appendf(make([]byte, 0, len(op.Key)+NextKeySuffixBytes), nextKeyFormat, op.Key, s.keys.revision+1, position)
+	revision := s.keys.revision + 1 // that of the pending changes
+	key := fmt.Appendf(nil, nextKeyFormat, op.Key, revision, position)
 	if failure := s.checkKey(key); failure != nil {
 		return failure
 	}

@@ -253,7 +253,8 @@ func responseInto(out *kvoncev1.Response, r *fsm.Result) *kvoncev1.Response {
 		return out
 	}
 	if a.Failure != fsm.NoFailure {
-		out.Code, out.Limit, out.Key = failureCodes[a.Failure], a.Limit, a.Key
+		out.Code, out.Limit = failureCodes[a.Failure], a.Limit
+		out.Key = a.Key
 		out.Message = failureMessage(a)
 		out.Paused = a.Failure == inboxFailure(inbox.Full) && a.Detail == inbox.DetailPaused
 		out.Quota = exhaustedInboxQuota(a)

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -23,9 +22,7 @@ type trial struct {
 	workload.Job
 	distinct      int64 // messages in Kafka's backlog
 	leaderProfile string
-	// forwarded lets the client reach only one follower.
-	forwarded bool
-	roundTrip time.Duration // if set, the client reaches only the leader, through a proxy
+	roundTrip     time.Duration // if set, the client reaches only the leader, through a proxy
 }
 
 func (t trial) measure(ctx context.Context, dir string, firstPort int, f *figures) error {
@@ -69,13 +66,7 @@ func (t trial) measureOn(ctx context.Context, c *cluster, f *figures) error {
 
 // drive runs the driver program, and returns its report and CPU time.
 func (t trial) drive(ctx context.Context, c *cluster) (report workload.Report, cpu time.Duration, err error) {
-	if t.Endpoints = c.endpoints; t.forwarded {
-		leader, err := c.leader(ctx)
-		if err != nil {
-			return report, 0, err
-		}
-		t.Endpoints, t.Pinned = []string{c.endpoints[(slices.Index(c.nodes, leader)+1)%nodes]}, true
-	}
+	t.Endpoints = c.endpoints
 	if t.roundTrip > 0 {
 		p, err := c.delayLeader(ctx, t.roundTrip)
 		if err != nil {

@@ -56,9 +56,10 @@ func (s system) withFlags(more ...string) system {
 // store accesses a cluster through its official client library.
 type store interface {
 	put(ctx context.Context, key string, value []byte) error
-	get(ctx context.Context, key string) error             // linearizable
-	putMany(ctx context.Context, first, count int64) error // writes keys with a common prefix in one transaction
-	deleteMany(ctx context.Context) error                  // deletes all keys that putMany wrote, in one request
+	get(ctx context.Context, key string) error                     // linearizable
+	version(ctx context.Context, key string) (int64, error)        // how often an existing key was written
+	putAll(ctx context.Context, keys []string, value []byte) error // in one transaction
+	deleteMany(ctx context.Context) error                          // deletes the large dataset, in one request
 	isLeader(ctx context.Context, endpoint string) (bool, error)
 	checkReady(ctx context.Context, endpoint string) error // returns an error unless the node is ready
 	// watch runs until ctx is done. It calls the started callback once the watch is established,

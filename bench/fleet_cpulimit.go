@@ -11,6 +11,9 @@ import (
 	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
+// throttlePeriod is the time for which a node gets each quota, as in a container.
+const throttlePeriod = 100 * time.Millisecond
+
 // quotaCheckInterval is how often the CPU time of a running node is read.
 const quotaCheckInterval = 2 * time.Millisecond
 

@@ -44,10 +44,7 @@ func large(ctx context.Context, o options, dir string, port int, r *results) err
 
 func (c *cluster) large(ctx context.Context, keyCount int64, add func(name, unit string, value float64)) error {
 	name := fmt.Sprintf("%d keys", keyCount)
-	l := load{inFlight: 16, duration: largeTimeout, requests: keyCount / keysPerTxn}
-	if _, err := l.run(ctx, func(ctx context.Context, i int64) error {
-		return c.clients[i%clients].putMany(ctx, i*keysPerTxn, keysPerTxn)
-	}); err != nil {
+	if err := c.fillPrefix(ctx, prefix, keyCount, value); err != nil {
 		return err
 	}
 	bytes, err := c.memory(ctx)
@@ -67,6 +64,19 @@ func (c *cluster) large(ctx context.Context, keyCount int64, add func(name, unit
 	}
 	worst, err := c.maxWriteLatency(ctx, func(ctx context.Context) error { return c.clients[0].deleteMany(ctx) })
 	add(name+", maximum write latency while deleting all", "ms", milliseconds(worst))
+	return err
+}
+
+// fillPrefix creates keys that start with a prefix. It rounds their number down to whole transactions.
+func (c *cluster) fillPrefix(ctx context.Context, prefix string, keyCount int64, value []byte) error {
+	l := load{inFlight: 16, duration: largeTimeout, requests: keyCount / keysPerTxn}
+	_, err := l.run(ctx, func(ctx context.Context, txn int64) error {
+		var keys []string
+		for i := range int64(keysPerTxn) {
+			keys = append(keys, fmt.Sprintf("%s%010d", prefix, txn*keysPerTxn+i))
+		}
+		return c.clients[txn%clients].putAll(ctx, keys, value)
+	})
 	return err
 }
 

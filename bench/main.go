@@ -2,9 +2,8 @@
 // on this machine, with new data directories in each round. From the repository root:
 //
 //	go run -C bench . dedup   # deduplicating messages: etcd, PostgreSQL and Valkey
+//	go run -C bench . breadth # many operations through every interface: etcd
 //	go run -C bench . batch   # messages, writes and failover: the last release
-//	go run -C bench . forward # forwarded and direct writes: the last release
-//	go run -C bench . uneven  # failover with slow followers: the last release
 //	go run -C bench . fleet   # faults and overload with many clients: etcd and the last release
 //	go run -C bench . import  # importing and exporting keys: batches
 //	go run -C bench . ledger  # transfers with entries in commit order: a read first, and etcd
@@ -76,18 +75,16 @@ func parseCommand(args []string) (command, error) {
 	switch name, flags := args[0], args[1:]; name {
 	case "batch":
 		return parseBatch(flags)
+	case "breadth":
+		return parseBreadth(flags)
 	case "dedup":
 		return parseDedup(flags)
 	case "fleet":
 		return parseFleet(flags)
-	case "forward":
-		return parseForward(flags)
 	case "import":
 		return parseImport(flags)
 	case "ledger":
 		return parseLedger(flags)
-	case "uneven":
-		return parseUneven(flags)
 	}
 	return parseOptions(), nil
 }
@@ -113,9 +110,8 @@ func parseOptions() (o options) {
 	o.defineDir(flag.CommandLine)
 	flag.Usage = func() {
 		logf("Usage:\n  bench dedup [flags]   deduplicate messages; see bench dedup -help\n" +
+			"  bench breadth [flags] compare every interface with etcd's; see bench breadth -help\n" +
 			"  bench batch [flags]   compare loads with the last release; see bench batch -help\n" +
-			"  bench forward [flags] compare forwarded and direct writes; see bench forward -help\n" +
-			"  bench uneven [flags]  measure failover with slow followers; see bench uneven -help\n" +
 			"  bench fleet [flags]   measure faults and overload with many clients; see bench fleet -help\n" +
 			"  bench import [flags]  compare an import and an export with batches; see bench import -help\n" +
 			"  bench ledger [flags]  compare put_next with a read first and with etcd; see bench ledger -help\n" +

@@ -17,33 +17,37 @@ const (
 	stallTimeout = time.Minute
 )
 
-// round starts one cluster per system, runs each step on both clusters in turn, and then closes the
-// clusters.
-func round(ctx context.Context, steps []step, e *encryption, dir string, port int, r *results) (err error) {
-	var clusters []*cluster
-	defer func() {
-		for _, c := range clusters {
-			err = errors.Join(err, c.close())
+// round runs each step on a new cluster of each system in turn.
+func round(ctx context.Context, steps []step, e *encryption, dir string, port int, r *results) error {
+	return withBothClusters(ctx, e, dir, dir, port, func(clusters [2]*cluster) error {
+		for _, step := range steps {
+			for i, c := range clusters {
+				if err := step(ctx, c, func(name, unit string, value float64) { r.add(name, unit, i, value) }); err != nil {
+					return fmt.Errorf("%s: %w", c.name, err)
+				}
+			}
 		}
-	}()
+		return nil
+	})
+}
+
+// withBothClusters starts one cluster per system from the programs in bin, calls f, and then closes
+// the clusters.
+func withBothClusters(ctx context.Context, e *encryption, bin, dir string, port int, f func([2]*cluster) error) (err error) {
+	var clusters [2]*cluster
 	for i, s := range systems {
-		c, err := start(s, filepath.Join(dir, s.name), filepath.Join(dir, s.name+"-data"), port+1+i*100, e)
-		clusters = append(clusters, c)
-		if err == nil {
-			err = c.waitReady(ctx)
-		}
+		clusters[i], err = start(s, filepath.Join(bin, s.name), filepath.Join(dir, s.name+"-data"), port+1+i*100, e)
+		defer func() { err = errors.Join(err, clusters[i].close()) }()
 		if err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
 	}
-	for _, step := range steps {
-		for i, c := range clusters {
-			if err := step(ctx, c, func(name, unit string, value float64) { r.add(name, unit, i, value) }); err != nil {
-				return fmt.Errorf("%s: %w", c.name, err)
-			}
+	for _, c := range clusters {
+		if err := c.waitReady(ctx); err != nil {
+			return fmt.Errorf("%s: %w", c.name, err)
 		}
 	}
-	return nil
+	return f(clusters)
 }
 
 // step takes one measurement on a cluster and reports the results through the add callback.

@@ -26,9 +26,6 @@ const etcdSecureHTTPService = 2
 
 var errNotReady = errors.New("the node is not ready")
 
-// largeKey returns key i of the large dataset.
-func largeKey(i int64) string { return fmt.Sprintf(prefix+"%010d", i) }
-
 // members returns the value of --initial-cluster, a flag that both systems have.
 func members(scheme string, port func(node, service int) string) string {
 	var list []string
@@ -90,10 +87,15 @@ func (k kvonce) get(ctx context.Context, key string) error {
 	return err
 }
 
-func (k kvonce) putMany(ctx context.Context, first, count int64) error {
+func (k kvonce) version(ctx context.Context, key string) (int64, error) {
+	entry, err := k.Get(ctx, key)
+	return int64(entry.Version), err
+}
+
+func (k kvonce) putAll(ctx context.Context, keys []string, value []byte) error {
 	var ops []client.Op
-	for i := range count {
-		ops = append(ops, client.OpPut(largeKey(first+i), value))
+	for _, key := range keys {
+		ops = append(ops, client.OpPut(key, value))
 	}
 	_, err := k.Txn().Then(ops...).Commit(ctx)
 	return err
@@ -144,10 +146,21 @@ func (e etcd) get(ctx context.Context, key string) error {
 	return err
 }
 
-func (e etcd) putMany(ctx context.Context, first, count int64) error {
+func (e etcd) version(ctx context.Context, key string) (int64, error) {
+	response, err := e.Get(ctx, key)
+	if err != nil {
+		return 0, err
+	}
+	if len(response.Kvs) == 0 {
+		return 0, fmt.Errorf("the key %q does not exist", key)
+	}
+	return response.Kvs[0].Version, nil
+}
+
+func (e etcd) putAll(ctx context.Context, keys []string, value []byte) error {
 	var ops []clientv3.Op
-	for i := range count {
-		ops = append(ops, clientv3.OpPut(largeKey(first+i), string(value)))
+	for _, key := range keys {
+		ops = append(ops, clientv3.OpPut(key, string(value)))
 	}
 	_, err := e.Txn(ctx).Then(ops...).Commit()
 	return err

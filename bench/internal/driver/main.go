@@ -59,10 +59,6 @@ func run(ctx context.Context) (err error) {
 		load = put
 	case workload.Failover:
 		load = slowestPut
-	case workload.BatchFailover:
-		load = failoverDuringBatches
-	case workload.BatchLease:
-		load = leaseDuringBatches
 	}
 	report, err := load(ctx, c, job)
 	if err != nil {

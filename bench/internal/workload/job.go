@@ -11,9 +11,7 @@ const (
 	Batch
 	Run
 	Put
-	Failover      // sequential puts, of which the slowest is reported
-	BatchFailover // the same beside batches, with a lock
-	BatchLease    // batches from a client that holds a lease
+	Failover // sequential puts, of which the slowest is reported
 )
 
 // The Kafka topics of a job that uses [Run].
@@ -40,6 +38,5 @@ type Report struct {
 	Deliveries, Distinct int64
 	Elapsed              time.Duration
 	P99                  time.Duration // of a call; not with Run and Failover
-	Slowest              time.Duration // only with Failover and BatchFailover
-	Lost                 bool          // whether the lock or the lease was lost
+	Slowest              time.Duration // only with Failover
 }

@@ -100,7 +100,7 @@ func (b *batch) process(ctx context.Context, pending []batchEntry) {
 
 func (b *batch) sendSingly(ctx context.Context, e batchEntry) {
 	if !b.skipIfBlocked(e) {
-		resp, failure := b.consumer.submitSingly(ctx, e.pb, b.lost)
+		resp, failure := b.consumer.submitSingly(ctx, "process", e.pb, b.lost)
 		b.conclude(ctx, e, resp, failure)
 	}
 }
@@ -112,7 +112,7 @@ func (b *batch) sendTogether(ctx context.Context, entries []batchEntry) (rest []
 	for i, e := range entries {
 		messages[i] = e.pb
 	}
-	resp, failure := b.consumer.submit(ctx, b.consumer.newBatch(messages).after(b.lost))
+	resp, failure := b.consumer.submit(ctx, b.consumer.newBatch("process", messages).after(b.lost))
 	b.lost = resp.lost
 	// Without a usable cluster, single calls would fail in the same way, and each could take as long.
 	if failure != nil && ctx.Err() == nil && !hasCodeOf(failure, ErrUnavailable, ErrUnauthenticated) {
@@ -123,7 +123,7 @@ func (b *batch) sendTogether(ctx context.Context, entries []batchEntry) (rest []
 		case failure != nil:
 			b.conclude(ctx, e, inboxResponse{}, failure)
 		case resp.ran(i):
-			one, failure := resp.part(i)
+			one, failure := resp.part("process", i)
 			b.conclude(ctx, e, one, failure)
 		default:
 			rest = append(rest, e)

@@ -25,8 +25,8 @@ type sharedBatch struct {
 }
 
 func shareBatch(c *Consumer) *sharedBatch {
-	c.combiner.callers.Add(maxSingleHandles)
-	c.combiner.inFlight, c.combiner.lingers = 1000, true
+	c.combiners.process.callers.Add(maxSingleHandles)
+	c.combiners.process.inFlight, c.combiners.process.lingers = 1000, true
 	return &sharedBatch{consumer: c}
 }
 
@@ -63,7 +63,7 @@ func TestHandleSharesBatchesOnlyAmongManyIndependentCallers(t *testing.T) {
 			defer c.client.shutDown()
 			var decisions atomic.Int64
 			b := sharedBatch{consumer: c.client.Consumer("c", WithoutLease(), WithObserver(func(Decision) { decisions.Add(1) }))}
-			b.consumer.combiner.lingers = true
+			b.consumer.combiners.process.lingers = true
 			f.stopServing() // so that all calls overlap
 			results := map[string]*handled{}
 			for i := range test.callers {
@@ -85,9 +85,9 @@ func TestHandleDoesNotWaitForEarlierBatches(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.store("registered", "")
 		b := sharedBatch{consumer: f.Consumer("c", WithoutLease())}
-		b.consumer.combiner.inFlight = 1000
+		b.consumer.combiners.process.inFlight = 1000
 		f.requireProcessed("a", b.handle(t.Context(), "a")) // No virtual time has passed.
-		b.consumer.combiner.callers.Add(maxSingleHandles)
+		b.consumer.combiners.process.callers.Add(maxSingleHandles)
 		f.requireProcessed("b", b.handle(t.Context(), "b"))
 	})
 }

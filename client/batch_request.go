@@ -23,14 +23,16 @@ func (s *batchSize) add(consumer string, m *kvoncev1.BatchMessage) bool {
 	return true
 }
 
-func (c *Consumer) newBatch(messages []*kvoncev1.BatchMessage) *call {
-	return c.newCommand("process batch", &kvoncev1.Command{Kind: &kvoncev1.Command_ProcessBatch{
+func (c *Consumer) newBatch(op string, messages []*kvoncev1.BatchMessage) *call {
+	return c.newCommand(op+" batch", &kvoncev1.Command{Kind: &kvoncev1.Command_ProcessBatch{
 		ProcessBatch: &kvoncev1.ProcessBatch{Consumer: []byte(c.name), Messages: messages}}})
 }
 
 // submitSingly sends a message outside of a batch. The lost request may be nil; see call.after.
-func (c *Consumer) submitSingly(ctx context.Context, m *kvoncev1.BatchMessage, lost *call) (inboxResponse, *Error) {
-	return c.submit(ctx, c.newCall("process", m.GetMessageKey(), processCall(m.GetProcess())).after(lost))
+func (c *Consumer) submitSingly(
+	ctx context.Context, op string, m *kvoncev1.BatchMessage, lost *call,
+) (inboxResponse, *Error) {
+	return c.submit(ctx, c.newCall(op, m.GetMessageKey(), m.Call(nil)).after(lost))
 }
 
 // ran reports whether a batch has a result for its message i. Otherwise the message must be resent.
@@ -40,7 +42,7 @@ func (r *inboxResponse) ran(i int) bool {
 }
 
 // part returns the result of a batch's message that ran, as Consumer.submit does for a single call.
-func (r *inboxResponse) part(i int) (inboxResponse, *Error) {
+func (r *inboxResponse) part(op string, i int) (inboxResponse, *Error) {
 	one := *r
 	one.response = r.response.GetBatch()[i].Single(r.response)
 	if one.response.GetCode() == kvoncev1.Code_OK {
@@ -50,5 +52,5 @@ func (r *inboxResponse) part(i int) (inboxResponse, *Error) {
 	if r.lost == nil && one.response.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED {
 		outcome = NotApplied
 	}
-	return inboxResponse{}, responseError(&call{op: "process"}, r.node, one.response, outcome)
+	return inboxResponse{}, responseError(&call{op: op}, r.node, one.response, outcome)
 }

@@ -21,6 +21,10 @@ import (
 type batchSpy struct {
 	batches, singles atomic.Int64
 	batched          atomic.Int64 // the messages in all batches
+	// begins and completes count those calls in all batches.
+	begins, completes atomic.Int64
+	// level, unless it is 0, replaces the feature level in the results of single calls.
+	level atomic.Uint32
 	// edit is called once, with the next response that a log entry has decided for a batch.
 	edit atomic.Pointer[func(*kvoncev1.Response)]
 	// dropFirst breaks the stream in place of sending the first batch.
@@ -35,7 +39,7 @@ type spiedStream struct {
 
 func (s spiedStream) SendMsg(m any) error {
 	for _, r := range m.(*kvoncev1.SessionRequest).GetRequests() {
-		s.spy.batched.Add(int64(len(r.GetWrite().GetCommand().GetProcessBatch().GetMessages())))
+		s.spy.countMessages(r.GetWrite().GetCommand().GetProcessBatch())
 		if c := r.GetWrite().GetCommand(); c.GetInbox().GetProcess() != nil {
 			s.spy.singles.Add(1)
 		} else if c.GetProcessBatch() != nil && s.spy.batches.Add(1) == 1 && s.spy.dropFirst {
@@ -46,9 +50,24 @@ func (s spiedStream) SendMsg(m any) error {
 	return s.ClientStream.SendMsg(m)
 }
 
+func (s *batchSpy) countMessages(batch *kvoncev1.ProcessBatch) {
+	for _, m := range batch.GetMessages() {
+		s.batched.Add(1)
+		if m.GetBegin() != nil {
+			s.begins.Add(1)
+		}
+		if m.GetComplete() != nil {
+			s.completes.Add(1)
+		}
+	}
+}
+
 func (s spiedStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
 	for _, r := range m.(*kvoncev1.SessionResponse).GetResponses() {
+		if result, level := r.GetCommand().GetInbox(), s.spy.level.Load(); result != nil && level != 0 {
+			result.FeatureLevel = level
+		}
 		if r.GetBatch() != nil {
 			if edit := s.spy.edit.Swap(nil); edit != nil {
 				(*edit)(r)
@@ -191,7 +210,7 @@ func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 
 func gatherMessages(b *combiner, messages int) (g *group, waited time.Duration) {
 	for range messages {
-		g, _ = b.join(&kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}})
+		g, _ = b.join(&kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}}, time.Time{})
 	}
 	start := time.Now()
 	b.gather(g)
@@ -200,7 +219,7 @@ func gatherMessages(b *combiner, messages int) (g *group, waited time.Duration) 
 
 func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		b := f.Consumer("c").forRun().combiner
+		b := f.Consumer("c").forRun().combiners.process
 		first, waited := gatherMessages(b, 3)
 		require.Zero(t, waited, "an idle consumer")
 		second, waited := gatherMessages(b, 1)
@@ -215,7 +234,7 @@ func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
 
 func TestCombinerDoesNotWaitForADistantCluster(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		b := f.Consumer("c").forRun().combiner
+		b := f.Consumer("c").forRun().combiners.process
 		gatherMessages(b, 10) // stays in flight
 		for _, step := range []struct{ roundTrip, wantWait time.Duration }{
 			{2 * maxLinger, maxLinger}, // The distance is not known yet.
@@ -233,7 +252,7 @@ func TestCombinerDoesNotWaitForADistantCluster(t *testing.T) {
 
 func TestFailedRequestDoesNotMakeADistantClusterLookNear(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		b := f.Consumer("c").forRun().combiner
+		b := f.Consumer("c").forRun().combiners.process
 		gatherMessages(b, 10) // stays in flight
 		g, _ := gatherMessages(b, 1)
 		time.Sleep(2 * maxLinger)
@@ -241,7 +260,7 @@ func TestFailedRequestDoesNotMakeADistantClusterLookNear(t *testing.T) {
 
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		_, failure := b.process(ctx, &kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}})
+		_, failure := b.submit(ctx, &kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}})
 		require.NotNil(t, failure)
 		_, waited := gatherMessages(b, 1)
 		require.Zero(t, waited)

@@ -54,6 +54,8 @@ type Client struct {
 	// committing counts the callers of all combiners.
 	committing  atomic.Int64
 	entityTurns entityTurns
+	// featureLevel is the level that the cluster last reported in an inbox result, or 0.
+	featureLevel atomic.Uint32
 
 	// mu guards all protocol state and is never held across I/O. Callers, the connection manager
 	// (run) and each stream's sender and receiver take it.

@@ -22,6 +22,9 @@ const maxResends = 8
 //
 // Its calls are deduplicated by message key, so any process may safely repeat a call. If a call's
 // outcome is unknown, repeat the call.
+//
+// When more than 16 calls on one Consumer wait for the cluster, they can share batches. Each call
+// keeps its own deadline, result, error and fencing token.
 type Consumer struct {
 	client *Client
 	name   string
@@ -40,16 +43,18 @@ type Consumer struct {
 	holdsMessages bool
 	// invalid is the first error from an invalid option, or nil. If it is set, no message can be
 	// started.
-	invalid  error
-	holds    *holds
-	staleLog *logthrottle.Counter
-	observe  func(Decision) // set by WithObserver, or nil
-	combiner *combiner
-	calls    *clusterCalls // nil unless holdsMessages is set
-	grace    *grace.Shared // nil except in Run
+	invalid   error
+	holds     *holds
+	staleLog  *logthrottle.Counter
+	observe   func(Decision) // set by WithObserver, or nil
+	combiners combiners
+	calls     *clusterCalls // nil unless holdsMessages is set
+	grace     *grace.Shared // nil except in Run
 
 	privateKeys   bool // set by WithPrivateKeys
 	sequenceUnset bool // set only in a task's own copy; see newTask
+	// entitiesTakeTurns is set only in the copy for a default lease; see awaitEntityTurn.
+	entitiesTakeTurns bool
 
 	warnOfUnorderedGet, warnOfUnguardedPut, warnOfLostRaces, warnOfMissingLease func() // each logs at most once
 }
@@ -71,7 +76,7 @@ func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
 	for _, o := range options {
 		o(consumer)
 	}
-	consumer.combiner = &combiner{consumer: consumer}
+	consumer.combiners = newCombiners(consumer)
 	return consumer
 }
 
@@ -90,21 +95,14 @@ func (c *Consumer) Process(ctx context.Context, m Message, t *Txn, options ...Re
 	if err = cmp.Or(err, checkKey("process", &m)); err != nil {
 		return Receipt{}, err
 	}
-	resp, err := c.process(ctx, &m, txn, recordOf(options))
+	process := c.processOf(&m, txn, recordOf(options))
+	resp, err := c.callShared(ctx, c.combiners.process, &m, &kvoncev1.BatchMessage{Process: process})
 	return resp.receipt(), err
-}
-
-func (c *Consumer) process(ctx context.Context, m *Message, txn *kvoncev1.Txn, r record) (inboxResponse, error) {
-	return c.call(ctx, "process", m, processCall(c.processOf(m, txn, r)))
 }
 
 func (c *Consumer) processOf(m *Message, txn *kvoncev1.Txn, r record) *kvoncev1.Process {
 	return &kvoncev1.Process{Delivery: c.deliveryOf(m), Txn: txn, Result: r.result, RecordFailed: r.failed,
 		ElseBranch: r.elseBranch}
-}
-
-func processCall(p *kvoncev1.Process) *kvoncev1.InboxCall {
-	return &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Process{Process: p}}
 }
 
 // RecordOption configures what is stored with a completed message.
@@ -173,6 +171,7 @@ func (c *Consumer) conclude(op string, m *Message, resp *inboxResponse, failure 
 	} else {
 		err = resp.failure(op, m)
 	}
+	c.client.noteFeatureLevel(resp.result())
 	c.holds.note(op, m.Key, resp, err)
 	c.reportDecision(op, m, resp, err, time.Since(start))
 	if resp.result().GetStatus() == kvoncev1.InboxResult_STALE {

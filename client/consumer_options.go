@@ -31,9 +31,9 @@ func WithLease(d time.Duration) ConsumerOption {
 }
 
 // WithoutLease makes [Consumer.Handle] and [Consumer.Run] run the handler before they contact the
-// cluster, which saves a write and allows batches. Use it only for a handler without side effects:
-// the handler then also runs for duplicates, and only its transaction is deduplicated. [WithLease] and
-// [WithExternal] take precedence.
+// cluster, which saves a write. Use it only for a handler without side effects: the handler then also
+// runs for duplicates, and only its transaction is deduplicated. [WithLease] and [WithExternal] take
+// precedence.
 func WithoutLease() ConsumerOption { return func(c *Consumer) { c.leaseless = true } }
 
 // WithExtension makes [Consumer.Handle] renew the lease of [WithLease] or [WithExternal] until the

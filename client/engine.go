@@ -190,10 +190,10 @@ func (e *engine) finish(c *call, r *kvoncev1.Response, err *Error, storedBytes i
 		c.identity.window.resolve(c.seq, storedBytes)
 	}
 	close(c.done)
+	e.releaseDisowned(c)
 	if c.abandoned {
 		e.abandoned--
 		e.lateResponses.add(c)
-		e.releaseDisowned(c)
 	}
 	if c.kind != kindRegister && c.kind != kindClose {
 		e.open--

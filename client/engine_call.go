@@ -83,15 +83,15 @@ type call struct {
 	lost    *call
 	cluster []byte
 
-	// The next four flags record how callers gave up. They are set only on writes, and are never
+	// The next four fields record how callers gave up. They are set only on writes, and are never
 	// cleared. DESIGN.md lists their legal combinations.
 
 	// abandoned reports that the caller stopped waiting and was given an Unknown outcome.
 	abandoned bool
 	// partlyAbandoned reports the same for one of several callers that share the call.
 	partlyAbandoned bool
-	// disowned reports that no caller will use the grant that this call may return.
-	disowned bool
+	// disowned lists the request's Begin calls whose grants no caller will use.
+	disowned []disownedBegin
 	// cancelling reports that further attempts send a cancellation instead of the request.
 	cancelling bool
 	// unsupported is the rejection that started the cancellation, if any; see cancelUnsupported.

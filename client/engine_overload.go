@@ -42,7 +42,7 @@ func isSheddable(cmd *kvoncev1.Command) bool {
 		return isUnordered(k.Inbox.GetProcess().GetDelivery()) || isUnordered(k.Inbox.GetBegin().GetDelivery())
 	case *kvoncev1.Command_ProcessBatch:
 		return !slices.ContainsFunc(k.ProcessBatch.GetMessages(), func(m *kvoncev1.BatchMessage) bool {
-			return !isUnordered(m.GetProcess().GetDelivery())
+			return !isUnordered(m.GetProcess().GetDelivery()) && !isUnordered(m.GetBegin().GetDelivery())
 		})
 	}
 	return false

@@ -175,7 +175,7 @@ func modelBegin(entity string) func() *call {
 
 func modelBatch(entity string) func() *call {
 	messages := []*kvoncev1.BatchMessage{{Process: modelProcess("")}, {Process: modelProcess(entity)}}
-	return func() *call { return (&Consumer{client: &Client{}}).newBatch(messages) }
+	return func() *call { return (&Consumer{client: &Client{}}).newBatch("process", messages) }
 }
 
 func TestOverloadKeepsMostOfTheCapacity(t *testing.T) {
@@ -422,4 +422,8 @@ func TestOverloadAlternatesBetweenProtectedAndOtherCalls(t *testing.T) {
 	m.begin(endless, 2)
 	m.send(e, e.stream)
 	requireSentInOrder(t, []*call{endless.calls[0], short.calls[1], endless.calls[1], short.calls[0]})
+}
+
+func processCall(p *kvoncev1.Process) *kvoncev1.InboxCall {
+	return (&kvoncev1.BatchMessage{Process: p}).Call(nil)
 }

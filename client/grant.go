@@ -90,37 +90,9 @@ func (c *Consumer) begin(ctx context.Context, m *Message, alone bool) (inboxResp
 	if c.invalid != nil { // a configuration error: the message must be redelivered
 		return inboxResponse{}, invalidOption("begin", c.invalid.Error())
 	}
-	return c.call(ctx, "begin", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: &kvoncev1.Begin{
-		Delivery: c.deliveryOf(m), Owner: random(ownerBytes), LeaseMs: c.lease,
-		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}}})
-}
-
-// disown cancels a Begin call whose caller has stopped waiting, and releases the grant if one was
-// issued. Otherwise no worker would hold the grant, and a message with external side effects would
-// become uncertain although its work never started.
-func (c *Client) disown(begin *call) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	begin.disowned = true
-	if begin.abandoned { // Any other call has finished, or was never queued.
-		c.engine.cancel(begin, time.Now())
-	}
-	c.engine.releaseDisowned(begin)
-	c.wakeLocked()
-}
-
-// releaseDisowned queues an Abandon call if a disowned Begin call has received a grant.
-func (e *engine) releaseDisowned(begin *call) {
-	i := begin.response.GetCommand().GetInbox()
-	if !begin.disowned || i.GetStatus() != kvoncev1.InboxResult_GRANTED || e.stopped != nil {
-		return
-	}
-	message := begin.command.GetInbox()
-	release := newCommand(kindWrite, command{op: "abandon", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: &kvoncev1.InboxCall{
-		Consumer: message.GetConsumer(), MessageKey: message.GetMessageKey(),
-		Kind: &kvoncev1.InboxCall_Abandon{Abandon: &kvoncev1.Abandon{Fence: i.GetFence(), NotSent: true}}}}}})
-	e.open++
-	release.enqueue(&e.writes)
+	begin := &kvoncev1.Begin{Delivery: c.deliveryOf(m), Owner: random(ownerBytes), LeaseMs: c.lease,
+		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}
+	return c.callShared(ctx, c.combiners.begin, m, &kvoncev1.BatchMessage{Begin: begin})
 }
 
 // grant builds a Grant from a Begin response. The lease is measured on the local monotonic clock,
@@ -305,11 +277,14 @@ func (g *Grant) Complete(ctx context.Context, t *Txn, options ...RecordOption) (
 }
 
 func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inboxResponse, error) {
-	resp, err := g.call(ctx, "complete", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Complete{Complete: &kvoncev1.Complete{
-		Fence: g.fence, Txn: txn, Result: r.result, RecordFailed: r.failed,
-		ElseBranch: r.elseBranch, SequenceUnset: g.consumer.sequenceUnset}}})
+	c := g.consumer
+	complete := &kvoncev1.Complete{Fence: g.fence, Txn: txn, Result: r.result, RecordFailed: r.failed,
+		ElseBranch: r.elseBranch, SequenceUnset: c.sequenceUnset}
+	resp, err := c.callShared(ctx, c.combiners.complete, &g.message, &kvoncev1.BatchMessage{Complete: complete})
 	if err == nil {
 		g.end(context.Canceled)
+	} else {
+		g.endIfLost(err)
 	}
 	return resp, err
 }
@@ -368,15 +343,19 @@ func (g *Grant) release(ctx context.Context, reason string) (inboxResponse, erro
 		Fence: g.fence, Reason: reason}}})
 }
 
-// call sends an inbox call for the grant's message. It ends the grant if the response shows that
-// the grant is no longer held.
+// call sends an inbox call for the grant's message.
 func (g *Grant) call(ctx context.Context, op string, k *kvoncev1.InboxCall) (inboxResponse, error) {
 	resp, err := g.consumer.call(ctx, op, &g.message, k)
+	g.endIfLost(err)
+	return resp, err
+}
+
+// endIfLost ends the grant if a call's error shows that the grant is no longer held.
+func (g *Grant) endIfLost(err error) {
 	var decided *MessageError
 	if errors.As(err, &decided) && !errors.Is(err, ErrCompareFailed) && !errors.Is(err, ErrNotExtended) {
 		g.end(err)
 	}
-	return resp, err
 }
 
 // end ends the grant and cancels its context. Only the first cause is kept.

@@ -35,9 +35,6 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 //
 // If h succeeds, Handle records the result even if ctx is done. This can take up to 5 more seconds.
 //
-// When more than 16 calls on one Consumer commit at the same time, those with [WithoutLease] and no
-// entity can share batches. Each call keeps its own deadline, result and error.
-//
 // If m.Delivery is set, Handle calls:
 //
 //   - Ack if the message was processed, is a duplicate or is stale;

@@ -105,12 +105,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 
 func (t *task) process(ctx context.Context, txn *kvoncev1.Txn, r record) (inboxResponse, error) {
 	c, m := t.consumer, &t.message
-	if !c.combiner.accepts(m) || ctx.Err() != nil {
-		return c.process(ctx, m, txn, r)
-	}
-	return c.callWith(ctx, "process", m, func() (inboxResponse, *Error) {
-		return c.combiner.process(ctx, &kvoncev1.BatchMessage{MessageKey: []byte(m.Key), Process: c.processOf(m, txn, r)})
-	})
+	return c.callCombined(ctx, c.combiners.process, m, &kvoncev1.BatchMessage{Process: c.processOf(m, txn, r)})
 }
 
 func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {

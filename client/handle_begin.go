@@ -13,6 +13,8 @@ import (
 // defaultLease is short, so that a worker's crash does not block a message for long.
 const defaultLease = 5 * time.Second
 
+func (c *Consumer) hasDefaultLease() bool { return !c.exclusive && !c.leaseless }
+
 // begin acquires a grant for the handler. If the grant arrives late, begin renews its lease.
 func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 	waiting, cancel := t.beginContext(ctx)
@@ -42,6 +44,7 @@ func (t *task) requestGrant(ctx context.Context) (*Grant, *Receipt, error) {
 func (t *task) beginBriefly(ctx context.Context, alone bool) (*Grant, *Receipt, error) {
 	brief := *t.consumer
 	brief.lease, brief.extended = uint64(defaultLease.Milliseconds()), true
+	brief.entitiesTakeTurns = brief.hasDefaultLease()
 	g, done, err := brief.acquire(ctx, t.message, alone)
 	if hasCodeOf(err, ErrInvalid) { // Even the short lease exceeds the cluster's maximum.
 		brief.lease = 0

@@ -51,7 +51,7 @@ func (e *entityTurns) leave(name entityName) {
 // Only the default lease needs that: without a lease, the requests keep their order.
 func (t *task) awaitEntityTurn(ctx context.Context) (release func()) {
 	c := t.consumer
-	if t.message.Entity == "" || c.exclusive || c.leaseless {
+	if t.message.Entity == "" || !c.hasDefaultLease() {
 		return func() {}
 	}
 	name, turns := entityName{c.name, t.message.Entity}, &c.client.entityTurns

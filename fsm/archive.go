@@ -88,7 +88,7 @@ func MessageKeys(entry []byte) (keys []inbox.Key) {
 	if err != nil {
 		return nil
 	}
-	e.forEachInboxCall(func(call []byte) {
+	e.forEachInboxCall(FeatureLevel, func(call []byte) {
 		if c := inbox.DecodeCall(canon.NewReader(call)); c.Message != "" {
 			keys = append(keys, c.Key)
 		}

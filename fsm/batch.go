@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/kvonce/kvonce/inbox"
 	"github.com/kvonce/kvonce/internal/state/canon"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
@@ -10,6 +12,9 @@ import (
 const (
 	// BatchLevel is the feature level that adds [ProcessBatch].
 	BatchLevel = 5
+	// leaseBatchLevel is the feature level from which a batch may also hold [inbox.Begin] and
+	// [inbox.Complete] calls.
+	leaseBatchLevel = 8
 	// batchMarker is the first byte of the response to a batch. No Failure has this value.
 	batchMarker = 0xfe
 	// maxBatchResponse bounds what a client must download before it can acknowledge any message.
@@ -41,27 +46,61 @@ func decodeBatch(r *canon.Reader) [][]byte {
 }
 
 // decodeBatchCalls splits a batch into its calls, each of which is decoded when it runs.
-func decodeBatchCalls(r *canon.Reader) [][]byte {
+func (l atLevel) decodeBatchCalls(r *canon.Reader) [][]byte {
 	calls := decodeBatch(r)
 	for _, call := range calls {
-		if len(call) == 0 || inbox.Kind(call[0]) != inbox.Process {
+		allowed := isCallOf(call, inbox.Process) || (isLeaseCall(call) && l >= leaseBatchLevel)
+		if !allowed {
 			r.Fail(errField)
 		}
 	}
 	return calls
 }
 
+func isCallOf(call []byte, kind inbox.Kind) bool { return len(call) > 0 && inbox.Kind(call[0]) == kind }
+
+func isLeaseCall(call []byte) bool {
+	return isCallOf(call, inbox.Begin) || isCallOf(call, inbox.Complete)
+}
+
+// IsBatchOf reports whether the command is a batch whose calls all have the given kind.
+func (c *Command) IsBatchOf(kind inbox.Kind) bool {
+	hasOtherKind := func(call []byte) bool { return !isCallOf(call, kind) }
+	return c.Kind == ProcessBatch && !slices.ContainsFunc(c.Calls, hasOtherKind)
+}
+
+// ForEachBegin calls f with the command's [inbox.Begin] call, or with each one in a batch.
+func (c *Command) ForEachBegin(f func(inbox.Call)) {
+	if c.Inbox != nil && c.Inbox.Kind == inbox.Begin {
+		f(*c.Inbox)
+	}
+	if c.Kind != ProcessBatch {
+		return
+	}
+	for _, call := range c.Calls {
+		if isCallOf(call, inbox.Begin) {
+			f(inbox.DecodeCall(canon.NewReader(call)))
+		}
+	}
+}
+
+// callsOfBatch returns the calls of an encoded batch, or nil if the batch is invalid.
+func (l atLevel) callsOfBatch(command []byte) [][]byte {
+	batch, _ := l.decodeCommand(command, new(canon.Reader), nil, nil)
+	return batch.Calls
+}
+
 // evaluateBatch runs a batch, unless it is invalid as a whole.
 func (e *evaluation) evaluateBatch() (registry.Outcome, []byte) {
-	batch, err := DecodeCommand(e.command)
+	calls := atLevel(e.state.Level()).callsOfBatch(e.command)
 	if limit := e.state.settings[MaxRequestBytes]; uint64(len(e.command)) > limit {
 		return registry.NotApplied, failed(CommandTooLarge, limit, "command").Encode()
 	}
-	if err != nil {
+	if calls == nil {
 		return registry.NotApplied, failed(InvalidCommand, 0, "command").Encode()
 	}
 	space := min(e.responseSpace(), maxBatchResponse)
-	response := e.runCalls(batch.Calls, space)
+	response := e.runCalls(calls, space)
 	return registry.Applied, clone(response)
 }
 
@@ -72,7 +111,8 @@ func (e *evaluation) evaluateBatch() (registry.Outcome, []byte) {
 func (e *evaluation) runCalls(calls [][]byte, space uint64) []byte {
 	s := e.state
 	// Once a message of an entity is left unsettled, the entity's later messages must not run. If
-	// one did, the retry of the unsettled message would be dropped as stale.
+	// one did, the retry of the unsettled message would be dropped as stale. A grant leaves its
+	// message unsettled too.
 	unsettled := map[entity]bool{}
 	out := make([]byte, 0, 32*len(calls))
 	out = append(out, batchMarker)
@@ -143,12 +183,12 @@ func (e *evaluation) responseSpace() uint64 {
 	return min(e.entrySpace, e.client.ResponseSpace(limits, e.seq))
 }
 
-// forEachInboxCall calls f with each encoded inbox call of an entry, including those in batches.
-func (e *Entry) forEachInboxCall(f func(call []byte)) {
+// forEachInboxCall calls f with each encoded inbox call of an entry, including those in the batches
+// that are valid at the given level.
+func (e *Entry) forEachInboxCall(level atLevel, f func(call []byte)) {
 	visit := func(command []byte) {
 		if isBatch(command) {
-			c, _ := DecodeCommand(command) // an invalid batch has no calls
-			for _, call := range c.Calls {
+			for _, call := range level.callsOfBatch(command) {
 				f(call)
 			}
 		} else if isInboxCall(command) {

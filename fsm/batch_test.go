@@ -203,6 +203,9 @@ func TestInvalidBatchHasNoEffect(t *testing.T) {
 		"empty":     {5, batchOf(), InvalidCommand},
 		"nested":    {5, batchOf(valid, batchOf(valid)), InvalidCommand},
 		"plain put": {5, batchOf(valid, opCommand(put("k", "v"))), InvalidCommand},
+		"begin":     {7, batchOf(valid, beginBy(1, "n", "")), InvalidCommand},
+		"complete":  {7, batchOf(valid, completeWith(1, "n")), InvalidCommand},
+		"extend":    {8, batchOf(valid, message(messageCall(inbox.Extend, "n", ""))), InvalidCommand},
 		"too many":  {5, countingBatch("", inboxlimits.BatchMessages+1), InvalidCommand},
 		"too large": {5, countingBatch("", 4, put("k", strings.Repeat("x", mib/2))), CommandTooLarge},
 	} {
@@ -228,7 +231,56 @@ func TestRemovalBudgetGrowsWithTheMessagesOfAnEntry(t *testing.T) {
 }
 
 func TestMessageKeysIncludeThoseOfBatches(t *testing.T) {
-	a, b := event("a", "", 0), event("b", "", 0)
-	e := &Entry{Items: []Item{unregisteredItem(batchOf(a, b))}}
-	require.Equal(t, []inbox.Key{a.Inbox.Key, b.Inbox.Key}, MessageKeys(e.Encode(nil)))
+	a, b, c := event("a", "", 0), beginBy(1, "b", ""), completeWith(1, "c")
+	e := &Entry{Items: []Item{unregisteredItem(batchOf(a, b, c))}}
+	require.Equal(t, []inbox.Key{a.Inbox.Key, b.Inbox.Key, c.Inbox.Key}, MessageKeys(e.Encode(nil)))
+}
+
+func beginBy(owner byte, key, entity string) *Command {
+	c := messageCall(inbox.Begin, key, "x")
+	c.Owner[0] = owner
+	if entity != "" {
+		c.Entity, c.Sequence = entity, uint64(key[0])
+	}
+	return message(c)
+}
+
+func completeWith(fence uint64, key string, then ...Op) *Command {
+	c := messageCall(inbox.Complete, key, "")
+	c.Fence = fence
+	return message(c, then...)
+}
+
+// statusesOf returns the status of each call of a batch, or 0 for a call that did not run.
+func statusesOf(t *testing.T, batch *Answer) []inbox.Status {
+	statuses := make([]inbox.Status, len(batch.Batch))
+	for i, encoded := range batch.Batch {
+		if len(encoded) > 0 {
+			response, err := DecodeAnswer(encoded)
+			require.NoError(t, err)
+			statuses[i] = response.Inbox.Status
+		}
+	}
+	return statuses
+}
+
+func TestBatchGrantsAMessageAndAnEntityOnce(t *testing.T) {
+	w, count := worldAt(t, leaseBatchLevel), increment("count", 1)
+	begins := batchOf(beginBy(1, "a", ""), beginBy(2, "a", ""), beginBy(3, "b", "e"), beginBy(4, "c", "e"))
+	require.EqualValues(t, leaseBatchLevel, begins.Level())
+	require.Equal(t, []inbox.Status{inbox.Granted, inbox.InProgressMessage, inbox.Granted, 0}, statusesOf(t, w.run(begins)))
+
+	completes := batchOf(completeWith(2, "a", count), completeWith(1, "a", count), completeWith(1, "a", count))
+	require.EqualValues(t, leaseBatchLevel, completes.Level())
+	require.Equal(t, []inbox.Status{inbox.Fenced, inbox.Processed, inbox.Duplicate}, statusesOf(t, w.run(completes)))
+	require.Equal(t, "1", w.value("count"))
+}
+
+// Nodes of level 7 cannot read such a batch, so they do not count its calls.
+func TestBatchOfALaterLevelDoesNotRaiseTheRemovalBudget(t *testing.T) {
+	begins := slices.Repeat([]*Command{beginBy(1, "m", "")}, 250)
+	e := &Entry{Items: []Item{unregisteredItem(batchOf(begins...))}}
+	for level, budget := range map[uint64]uint64{leaseBatchLevel - 1: 2, leaseBatchLevel: 6} {
+		require.Equal(t, budget, worldAt(t, level, Change{RemovalsPerEntry, 2}).s.scaledBudget(e))
+	}
 }

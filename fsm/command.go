@@ -316,7 +316,7 @@ type Command struct {
 	Access  []access.Change // for SetAccess
 	Clients []uint64        // for ExpireClients
 	Wall    uint64          // for ResetClockMark, in Unix milliseconds
-	Calls   [][]byte        // encoded [inbox.Process] commands for ProcessBatch, or items for ImportItems
+	Calls   [][]byte        // encoded inbox calls for ProcessBatch, or items for ImportItems
 }
 
 // sizeHint returns a buffer capacity that fits the encoding of most commands of this kind.
@@ -421,7 +421,7 @@ func (l atLevel) decodeCommand(b []byte, r *canon.Reader, call *inbox.Call, then
 		command.Wall = r.Uint()
 	case kind == ProcessBatch && l.supports(kind):
 		r.Byte()
-		command.Calls = decodeBatchCalls(r)
+		command.Calls = l.decodeBatchCalls(r)
 	case kind == ImportItems && l.supports(kind):
 		r.Byte()
 		command.Calls = decodeBatch(r)

@@ -73,7 +73,7 @@ func (s *State) scaledBudget(e *Entry) uint64 {
 	const messagesPerBudget, maxBudget = 100, 100_000
 	var messages uint64
 	if s.Level() >= BatchLevel {
-		e.forEachInboxCall(func([]byte) { messages++ })
+		e.forEachInboxCall(atLevel(s.Level()), func([]byte) { messages++ })
 	}
 	if s.Level() >= ImportLevel {
 		e.forEachImportedItem(func([]byte) { messages++ })

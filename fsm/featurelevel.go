@@ -34,7 +34,8 @@ import (
 //	   branch; duplicates that report an operator's verdict; ImportItems
 //	7  PutKeepTTL and Refresh
 //	8  entities that last while a message waits for an operator; undeclared consumers that follow a
-//	   raise of the default retention; PutNext; LessOrEqual and GreaterOrEqual; the key of a failure
+//	   raise of the default retention; PutNext; LessOrEqual and GreaterOrEqual; the key of a failure;
+//	   Begin and Complete in batches
 const FeatureLevel = 8
 
 // MinServingLevel is the lowest feature level at which a cluster accepts requests. The state machine
@@ -158,6 +159,9 @@ func (c *Command) Level() uint64 {
 // levelOfCalls returns the highest feature level that any encoded call of a batch requires.
 func levelOfCalls(calls [][]byte) (level atLevel) {
 	for _, encoded := range calls {
+		if isLeaseCall(encoded) {
+			level = max(level, leaseBatchLevel)
+		}
 		call, err := DecodeCommand(encoded)
 		if err == nil { // Every version rejects any other call in the same way.
 			level = max(level, atLevel(call.Level()))

@@ -41,6 +41,28 @@ func (r *round) runHandlers() {
 			time.Sleep(2 * time.Second)
 		}
 	})
+	r.checkBatches(batches)
+}
+
+func TestBatchedGrantsSurviveLostResponsesAndRestarts(t *testing.T) {
+	simulate(t, func(w *world) {
+		r := newRound(w, mix{route: direct, roles: true})
+		r.setUpAccess()
+		batches := &workload.Batches{Recorder: r.recorder, Open: r.openWriter, Pause: 500 * time.Millisecond}
+		batches.Start(r.t.Context(), workload.LeaseSender)
+		r.awaitOperation(history.Operation.SharedBatch)
+		r.holdResponses()
+		time.Sleep(handleOutage) // This outlasts the leases whose grants are held back.
+		for _, m := range r.members() {
+			r.kill(m)
+		}
+		r.repair()
+		r.awaitOperation(history.Operation.SharedBatch)
+		r.checkBatches(batches)
+	})
+}
+
+func (r *round) checkBatches(batches *workload.Batches) {
 	require.NoError(r.t, batches.Finish(r.t.Context()))
 	ops, _ := r.recorder.History()
 	for _, v := range check.Batches(ops, check.Expect{}).Violations {

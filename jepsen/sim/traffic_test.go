@@ -111,7 +111,7 @@ func (r *round) newCopier() *workload.Copier {
 func (r *round) startBatches(traffic context.Context) finisher {
 	var senders []string
 	if r.batches {
-		senders = append(senders, workload.PlainSender, workload.RunSender, workload.HandleSender)
+		senders = append(senders, workload.PlainSender, workload.RunSender, workload.HandleSender, workload.LeaseSender)
 	}
 	if r.journals {
 		senders = append(senders, workload.JournalSender)

@@ -22,8 +22,10 @@ const (
 	JournalSender = "batch-journal"
 	// RunSender calls Consumer.Run.
 	RunSender = "batch-run"
-	// HandleSender calls Consumer.Handle concurrently.
+	// HandleSender calls Consumer.Handle concurrently, without leases.
 	HandleSender = "batch-handle"
+	// LeaseSender does the same with the default lease, so its batches hold Begin and Complete calls.
+	LeaseSender = "batch-lease"
 )
 
 const (
@@ -75,7 +77,7 @@ func (b *Batches) Start(ctx context.Context, senders ...string) {
 	ctx, b.halt = context.WithCancel(ctx)
 	for i, name := range senders {
 		s := &batchSender{Batches: b, name: name, random: rand.New(rand.NewPCG(b.Seed, uint64(70+i)))}
-		if s.lanes = make([]lane, batchLanes); name == HandleSender {
+		if s.lanes = make([]lane, batchLanes); s.callsHandle() {
 			s.lanes = make([]lane, handleLanes)
 		}
 		b.senders = append(b.senders, s)
@@ -127,7 +129,7 @@ func (s *batchSender) live(ctx context.Context) {
 	switch s.name {
 	case JournalSender:
 		options = append(options, client.WithJournal(s.Journal))
-	case RunSender, HandleSender:
+	case RunSender, HandleSender, LeaseSender:
 		options = append(options, countBatchRequests(&s.requests))
 	}
 	c, err := s.Open(ctx, options...)
@@ -135,12 +137,15 @@ func (s *batchSender) live(ctx context.Context) {
 		return
 	}
 	consumer := c.Consumer(batchConsumer, client.WithoutLease())
+	if s.name == LeaseSender {
+		consumer = c.Consumer(batchConsumer)
+	}
 	for took := time.Duration(0); ctx.Err() == nil; Sleep(ctx, s.Pause) {
 		began := time.Now()
 		switch {
 		case s.name == RunSender:
 			s.consume(ctx, c, s.next())
-		case s.name == HandleSender:
+		case s.callsHandle():
 			s.handle(ctx, c, consumer, s.heads())
 			Sleep(ctx, s.Pause) // Its operations are much larger.
 		case s.name == JournalSender && s.random.IntN(restartOneIn) == 0:
@@ -212,7 +217,7 @@ func (s *batchSender) item(c *client.Client, d history.Delivery, entry string) c
 	}
 	result := entry + strings.Repeat(" ", int(s.Padding.Load()))
 	m := messageOf(d)
-	if s.name == HandleSender { // Handle sends the messages of an entity singly.
+	if s.name == HandleSender { // Without a lease, Handle sends the messages of an entity singly.
 		m.Entity, m.Sequence = "", 0
 	}
 	return client.BatchItem{Message: m, Txn: txn, Result: []byte(result)}

@@ -15,6 +15,8 @@ const (
 	cancelOneIn, duplicateOneIn = 4, 4
 )
 
+func (s *batchSender) callsHandle() bool { return s.name == HandleSender || s.name == LeaseSender }
+
 // heads returns one message of each lane, because concurrent calls have no order.
 func (s *batchSender) heads() (all []history.Delivery) {
 	s.replaceFinishedEntities()

@@ -6150,15 +6150,16 @@ func (*InboxCall_RetryCorrected) isInboxCall_Kind() {}
 
 func (*InboxCall_IfVersion) isInboxCall_Kind() {}
 
-// ProcessBatch runs many Process calls of one consumer in order, as one request. Each commits or
-// fails on its own, so the outcome APPLIED means only that Response.batch has their responses.
+// ProcessBatch runs many calls of one consumer in order, as one request. Each commits or fails on
+// its own, so the outcome APPLIED means only that Response.batch has their responses.
 //
-// A message is NOT_RUN if an earlier one of its entity needs a retry. If a message's response does
-// not fit the response quotas or 256 KiB in all, that message and all later ones are NOT_RUN. So is
-// the rest of a batch that has read and written 8 MiB of values.
+// A Process or Begin is NOT_RUN if an earlier one of its entity needs a retry or was granted. If a
+// message's response does not fit the response quotas or 256 KiB in all, that message and all later
+// ones are NOT_RUN. So is the rest of a batch that has read and written 8 MiB of values.
 //
 // An invalid or denied message, a full disk or excess size rejects the whole batch. Send its
-// messages singly then.
+// messages singly then. A batch of only Complete calls has the priority of a single one, and is
+// accepted on a full disk.
 type ProcessBatch struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Consumer []byte                 `protobuf:"bytes,1,opt,name=consumer,proto3" json:"consumer,omitempty"`
@@ -6212,11 +6213,14 @@ func (x *ProcessBatch) GetMessages() []*BatchMessage {
 	return nil
 }
 
-// BatchMessage is one message of a batch; see InboxCall.
+// BatchMessage is one message of a batch; see InboxCall. It has exactly one call.
 type BatchMessage struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	MessageKey    []byte                 `protobuf:"bytes,1,opt,name=message_key,json=messageKey,proto3" json:"message_key,omitempty"`
-	Process       *Process               `protobuf:"bytes,2,opt,name=process,proto3" json:"process,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	MessageKey []byte                 `protobuf:"bytes,1,opt,name=message_key,json=messageKey,proto3" json:"message_key,omitempty"`
+	Process    *Process               `protobuf:"bytes,2,opt,name=process,proto3" json:"process,omitempty"`
+	// These two need feature level 8; see InboxResult.feature_level.
+	Begin         *Begin    `protobuf:"bytes,3,opt,name=begin,proto3" json:"begin,omitempty"`
+	Complete      *Complete `protobuf:"bytes,4,opt,name=complete,proto3" json:"complete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6261,6 +6265,20 @@ func (x *BatchMessage) GetMessageKey() []byte {
 func (x *BatchMessage) GetProcess() *Process {
 	if x != nil {
 		return x.Process
+	}
+	return nil
+}
+
+func (x *BatchMessage) GetBegin() *Begin {
+	if x != nil {
+		return x.Begin
+	}
+	return nil
+}
+
+func (x *BatchMessage) GetComplete() *Complete {
+	if x != nil {
+		return x.Complete
 	}
 	return nil
 }
@@ -7663,9 +7681,9 @@ type InboxResult struct {
 	MaybeSent bool   `protobuf:"varint,12,opt,name=maybe_sent,json=maybeSent,proto3" json:"maybe_sent,omitempty"`
 	// This call made the message stale, and its sequence number equals that of the applied message.
 	SameSequence bool `protobuf:"varint,13,opt,name=same_sequence,json=sameSequence,proto3" json:"same_sequence,omitempty"`
-	// With GRANTED, COMPARE_FAILED or wants_payload: the cluster's feature level and its
-	// inbox_payload_bytes setting.
-	FeatureLevel uint32  `protobuf:"varint,14,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	// The cluster's feature level. Below level 8, a node may omit it.
+	FeatureLevel uint32 `protobuf:"varint,14,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	// With GRANTED, COMPARE_FAILED or wants_payload: the cluster's inbox_payload_bytes setting.
 	PayloadLimit *uint64 `protobuf:"varint,15,opt,name=payload_limit,json=payloadLimit,proto3,oneof" json:"payload_limit,omitempty"`
 	// With GRANTED: see the fields of the same names in MessageRecord. They include the grant that
 	// this one took over.
@@ -13189,11 +13207,13 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x04kind\"_\n" +
 	"\fProcessBatch\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\fR\bconsumer\x123\n" +
-	"\bmessages\x18\x02 \x03(\v2\x17.kvonce.v1.BatchMessageR\bmessages\"]\n" +
+	"\bmessages\x18\x02 \x03(\v2\x17.kvonce.v1.BatchMessageR\bmessages\"\xb6\x01\n" +
 	"\fBatchMessage\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
 	"messageKey\x12,\n" +
-	"\aprocess\x18\x02 \x01(\v2\x12.kvonce.v1.ProcessR\aprocess\"\xed\x01\n" +
+	"\aprocess\x18\x02 \x01(\v2\x12.kvonce.v1.ProcessR\aprocess\x12&\n" +
+	"\x05begin\x18\x03 \x01(\v2\x10.kvonce.v1.BeginR\x05begin\x12/\n" +
+	"\bcomplete\x18\x04 \x01(\v2\x13.kvonce.v1.CompleteR\bcomplete\"\xed\x01\n" +
 	"\bDelivery\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\fR\vfingerprint\x12\x16\n" +
 	"\x06entity\x18\x02 \x01(\fR\x06entity\x12\x1a\n" +
@@ -14191,104 +14211,106 @@ var file_kvonce_v1_kvonce_proto_depIdxs = []int32{
 	91,  // 119: kvonce.v1.InboxCall.if_version:type_name -> kvonce.v1.IfVersion
 	71,  // 120: kvonce.v1.ProcessBatch.messages:type_name -> kvonce.v1.BatchMessage
 	73,  // 121: kvonce.v1.BatchMessage.process:type_name -> kvonce.v1.Process
-	72,  // 122: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
-	54,  // 123: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
-	72,  // 124: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
-	54,  // 125: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
-	8,   // 126: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
-	80,  // 127: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
-	79,  // 128: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
-	82,  // 129: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
-	83,  // 130: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
-	85,  // 131: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
-	88,  // 132: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
-	89,  // 133: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
-	90,  // 134: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
-	9,   // 135: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
-	94,  // 136: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
-	95,  // 137: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
-	96,  // 138: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
-	100, // 139: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
-	101, // 140: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
-	99,  // 141: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
-	139, // 142: kvonce.v1.InboxRead.export:type_name -> kvonce.v1.ExportItems
-	137, // 143: kvonce.v1.InboxRead.check_import:type_name -> kvonce.v1.CheckImport
-	10,  // 144: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
-	97,  // 145: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
-	97,  // 146: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
-	11,  // 147: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	103, // 148: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
-	104, // 149: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
-	105, // 150: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
-	107, // 151: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
-	103, // 152: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
-	98,  // 153: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
-	141, // 154: kvonce.v1.InboxView.export:type_name -> kvonce.v1.ExportPage
-	138, // 155: kvonce.v1.InboxView.import_check:type_name -> kvonce.v1.ImportCheck
-	10,  // 156: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 157: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	80,  // 158: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
-	106, // 159: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
-	22,  // 160: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
-	109, // 161: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
-	117, // 162: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
-	116, // 163: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
-	115, // 164: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
-	114, // 165: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
-	113, // 166: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
-	111, // 167: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
-	112, // 168: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
-	118, // 169: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
-	0,   // 170: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
-	128, // 171: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
-	131, // 172: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
-	22,  // 173: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
-	12,  // 174: kvonce.v1.InboxItem.type:type_name -> kvonce.v1.InboxItem.Type
-	10,  // 175: kvonce.v1.InboxItem.state:type_name -> kvonce.v1.MessageRecord.State
-	11,  // 176: kvonce.v1.InboxItem.reason:type_name -> kvonce.v1.DeadLetter.Reason
-	135, // 177: kvonce.v1.ImportItems.items:type_name -> kvonce.v1.InboxItem
-	135, // 178: kvonce.v1.CheckImport.items:type_name -> kvonce.v1.InboxItem
-	149, // 179: kvonce.v1.ImportCheck.demands:type_name -> kvonce.v1.ImportCheck.Demand
-	80,  // 180: kvonce.v1.ImportCheck.spans:type_name -> kvonce.v1.Spans
-	140, // 181: kvonce.v1.ExportItems.after:type_name -> kvonce.v1.ExportCursor
-	135, // 182: kvonce.v1.ExportPage.items:type_name -> kvonce.v1.InboxItem
-	140, // 183: kvonce.v1.ExportPage.next:type_name -> kvonce.v1.ExportCursor
-	80,  // 184: kvonce.v1.ExportPage.spans:type_name -> kvonce.v1.Spans
-	14,  // 185: kvonce.v1.ClientView.state:type_name -> kvonce.v1.ClientView.State
-	128, // 186: kvonce.v1.ClientView.info:type_name -> kvonce.v1.ClientInfo
-	144, // 187: kvonce.v1.ClientView.responses:type_name -> kvonce.v1.StoredResponse
-	145, // 188: kvonce.v1.ClientView.verdicts:type_name -> kvonce.v1.VerdictRange
-	147, // 189: kvonce.v1.ClientView.locks:type_name -> kvonce.v1.LockEntry
-	142, // 190: kvonce.v1.ClientView.next:type_name -> kvonce.v1.ClientRead
-	1,   // 191: kvonce.v1.StoredResponse.outcome:type_name -> kvonce.v1.Outcome
-	1,   // 192: kvonce.v1.VerdictRange.outcome:type_name -> kvonce.v1.Outcome
-	15,  // 193: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
-	20,  // 194: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
-	51,  // 195: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
-	108, // 196: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
-	127, // 197: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
-	130, // 198: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
-	133, // 199: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
-	119, // 200: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
-	121, // 201: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
-	123, // 202: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
-	125, // 203: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
-	16,  // 204: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
-	21,  // 205: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
-	52,  // 206: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
-	110, // 207: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
-	129, // 208: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
-	132, // 209: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
-	134, // 210: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
-	120, // 211: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
-	122, // 212: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
-	124, // 213: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
-	126, // 214: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
-	204, // [204:215] is the sub-list for method output_type
-	193, // [193:204] is the sub-list for method input_type
-	193, // [193:193] is the sub-list for extension type_name
-	193, // [193:193] is the sub-list for extension extendee
-	0,   // [0:193] is the sub-list for field type_name
+	74,  // 122: kvonce.v1.BatchMessage.begin:type_name -> kvonce.v1.Begin
+	76,  // 123: kvonce.v1.BatchMessage.complete:type_name -> kvonce.v1.Complete
+	72,  // 124: kvonce.v1.Process.delivery:type_name -> kvonce.v1.Delivery
+	54,  // 125: kvonce.v1.Process.txn:type_name -> kvonce.v1.Txn
+	72,  // 126: kvonce.v1.Begin.delivery:type_name -> kvonce.v1.Delivery
+	54,  // 127: kvonce.v1.Complete.txn:type_name -> kvonce.v1.Txn
+	8,   // 128: kvonce.v1.Resolve.verdict:type_name -> kvonce.v1.Resolve.Verdict
+	80,  // 129: kvonce.v1.SetConsumer.spans:type_name -> kvonce.v1.Spans
+	79,  // 130: kvonce.v1.IfVersion.resolve:type_name -> kvonce.v1.Resolve
+	82,  // 131: kvonce.v1.IfVersion.redrive:type_name -> kvonce.v1.Redrive
+	83,  // 132: kvonce.v1.IfVersion.discard:type_name -> kvonce.v1.Discard
+	85,  // 133: kvonce.v1.IfVersion.retry:type_name -> kvonce.v1.Retry
+	88,  // 134: kvonce.v1.IfVersion.stop:type_name -> kvonce.v1.Stop
+	89,  // 135: kvonce.v1.IfVersion.unstop:type_name -> kvonce.v1.Unstop
+	90,  // 136: kvonce.v1.IfVersion.retry_corrected:type_name -> kvonce.v1.RetryCorrected
+	9,   // 137: kvonce.v1.InboxResult.status:type_name -> kvonce.v1.InboxResult.Status
+	94,  // 138: kvonce.v1.InboxRead.message:type_name -> kvonce.v1.GetMessage
+	95,  // 139: kvonce.v1.InboxRead.messages:type_name -> kvonce.v1.ListMessages
+	96,  // 140: kvonce.v1.InboxRead.dead_letters:type_name -> kvonce.v1.ListDeadLetters
+	100, // 141: kvonce.v1.InboxRead.consumers:type_name -> kvonce.v1.ListConsumers
+	101, // 142: kvonce.v1.InboxRead.stats:type_name -> kvonce.v1.GetInboxStats
+	99,  // 143: kvonce.v1.InboxRead.stopped:type_name -> kvonce.v1.ListStopped
+	139, // 144: kvonce.v1.InboxRead.export:type_name -> kvonce.v1.ExportItems
+	137, // 145: kvonce.v1.InboxRead.check_import:type_name -> kvonce.v1.CheckImport
+	10,  // 146: kvonce.v1.ListMessages.state:type_name -> kvonce.v1.MessageRecord.State
+	97,  // 147: kvonce.v1.ListMessages.filter:type_name -> kvonce.v1.InboxFilter
+	97,  // 148: kvonce.v1.ListDeadLetters.filter:type_name -> kvonce.v1.InboxFilter
+	11,  // 149: kvonce.v1.InboxFilter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	103, // 150: kvonce.v1.InboxView.messages:type_name -> kvonce.v1.MessageRecord
+	104, // 151: kvonce.v1.InboxView.dead_letters:type_name -> kvonce.v1.DeadLetter
+	105, // 152: kvonce.v1.InboxView.consumers:type_name -> kvonce.v1.Consumer
+	107, // 153: kvonce.v1.InboxView.stats:type_name -> kvonce.v1.InboxStats
+	103, // 154: kvonce.v1.InboxView.stopped:type_name -> kvonce.v1.MessageRecord
+	98,  // 155: kvonce.v1.InboxView.next:type_name -> kvonce.v1.InboxCursor
+	141, // 156: kvonce.v1.InboxView.export:type_name -> kvonce.v1.ExportPage
+	138, // 157: kvonce.v1.InboxView.import_check:type_name -> kvonce.v1.ImportCheck
+	10,  // 158: kvonce.v1.MessageRecord.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 159: kvonce.v1.DeadLetter.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	80,  // 160: kvonce.v1.Consumer.spans:type_name -> kvonce.v1.Spans
+	106, // 161: kvonce.v1.Consumer.counts:type_name -> kvonce.v1.ConsumerCounts
+	22,  // 162: kvonce.v1.StatusResponse.leader:type_name -> kvonce.v1.Leader
+	109, // 163: kvonce.v1.StatusResponse.members:type_name -> kvonce.v1.Member
+	117, // 164: kvonce.v1.StatusResponse.writes:type_name -> kvonce.v1.Times
+	116, // 165: kvonce.v1.StatusResponse.warnings:type_name -> kvonce.v1.Warning
+	115, // 166: kvonce.v1.StatusResponse.storage:type_name -> kvonce.v1.Storage
+	114, // 167: kvonce.v1.StatusResponse.continuous_backup:type_name -> kvonce.v1.ContinuousBackup
+	113, // 168: kvonce.v1.StatusResponse.backup_agreement:type_name -> kvonce.v1.BackupAgreement
+	111, // 169: kvonce.v1.StatusResponse.sizing:type_name -> kvonce.v1.Sizing
+	112, // 170: kvonce.v1.Sizing.quotas:type_name -> kvonce.v1.QuotaUsage
+	118, // 171: kvonce.v1.Times.at_most:type_name -> kvonce.v1.TimeBound
+	0,   // 172: kvonce.v1.SaveSnapshotRequest.consistency:type_name -> kvonce.v1.Consistency
+	128, // 173: kvonce.v1.ListClientsResponse.clients:type_name -> kvonce.v1.ClientInfo
+	131, // 174: kvonce.v1.GetSettingsResponse.settings:type_name -> kvonce.v1.SettingInfo
+	22,  // 175: kvonce.v1.TransferLeaderResponse.leader:type_name -> kvonce.v1.Leader
+	12,  // 176: kvonce.v1.InboxItem.type:type_name -> kvonce.v1.InboxItem.Type
+	10,  // 177: kvonce.v1.InboxItem.state:type_name -> kvonce.v1.MessageRecord.State
+	11,  // 178: kvonce.v1.InboxItem.reason:type_name -> kvonce.v1.DeadLetter.Reason
+	135, // 179: kvonce.v1.ImportItems.items:type_name -> kvonce.v1.InboxItem
+	135, // 180: kvonce.v1.CheckImport.items:type_name -> kvonce.v1.InboxItem
+	149, // 181: kvonce.v1.ImportCheck.demands:type_name -> kvonce.v1.ImportCheck.Demand
+	80,  // 182: kvonce.v1.ImportCheck.spans:type_name -> kvonce.v1.Spans
+	140, // 183: kvonce.v1.ExportItems.after:type_name -> kvonce.v1.ExportCursor
+	135, // 184: kvonce.v1.ExportPage.items:type_name -> kvonce.v1.InboxItem
+	140, // 185: kvonce.v1.ExportPage.next:type_name -> kvonce.v1.ExportCursor
+	80,  // 186: kvonce.v1.ExportPage.spans:type_name -> kvonce.v1.Spans
+	14,  // 187: kvonce.v1.ClientView.state:type_name -> kvonce.v1.ClientView.State
+	128, // 188: kvonce.v1.ClientView.info:type_name -> kvonce.v1.ClientInfo
+	144, // 189: kvonce.v1.ClientView.responses:type_name -> kvonce.v1.StoredResponse
+	145, // 190: kvonce.v1.ClientView.verdicts:type_name -> kvonce.v1.VerdictRange
+	147, // 191: kvonce.v1.ClientView.locks:type_name -> kvonce.v1.LockEntry
+	142, // 192: kvonce.v1.ClientView.next:type_name -> kvonce.v1.ClientRead
+	1,   // 193: kvonce.v1.StoredResponse.outcome:type_name -> kvonce.v1.Outcome
+	1,   // 194: kvonce.v1.VerdictRange.outcome:type_name -> kvonce.v1.Outcome
+	15,  // 195: kvonce.v1.KV.Session:input_type -> kvonce.v1.SessionRequest
+	20,  // 196: kvonce.v1.KV.Call:input_type -> kvonce.v1.CallRequest
+	51,  // 197: kvonce.v1.KV.Watch:input_type -> kvonce.v1.WatchRequest
+	108, // 198: kvonce.v1.Cluster.Status:input_type -> kvonce.v1.StatusRequest
+	127, // 199: kvonce.v1.Cluster.ListClients:input_type -> kvonce.v1.ListClientsRequest
+	130, // 200: kvonce.v1.Cluster.GetSettings:input_type -> kvonce.v1.GetSettingsRequest
+	133, // 201: kvonce.v1.Cluster.TransferLeader:input_type -> kvonce.v1.TransferLeaderRequest
+	119, // 202: kvonce.v1.Cluster.AddMember:input_type -> kvonce.v1.AddMemberRequest
+	121, // 203: kvonce.v1.Cluster.PromoteMember:input_type -> kvonce.v1.PromoteMemberRequest
+	123, // 204: kvonce.v1.Cluster.RemoveMember:input_type -> kvonce.v1.RemoveMemberRequest
+	125, // 205: kvonce.v1.Cluster.SaveSnapshot:input_type -> kvonce.v1.SaveSnapshotRequest
+	16,  // 206: kvonce.v1.KV.Session:output_type -> kvonce.v1.SessionResponse
+	21,  // 207: kvonce.v1.KV.Call:output_type -> kvonce.v1.CallResponse
+	52,  // 208: kvonce.v1.KV.Watch:output_type -> kvonce.v1.WatchResponse
+	110, // 209: kvonce.v1.Cluster.Status:output_type -> kvonce.v1.StatusResponse
+	129, // 210: kvonce.v1.Cluster.ListClients:output_type -> kvonce.v1.ListClientsResponse
+	132, // 211: kvonce.v1.Cluster.GetSettings:output_type -> kvonce.v1.GetSettingsResponse
+	134, // 212: kvonce.v1.Cluster.TransferLeader:output_type -> kvonce.v1.TransferLeaderResponse
+	120, // 213: kvonce.v1.Cluster.AddMember:output_type -> kvonce.v1.AddMemberResponse
+	122, // 214: kvonce.v1.Cluster.PromoteMember:output_type -> kvonce.v1.PromoteMemberResponse
+	124, // 215: kvonce.v1.Cluster.RemoveMember:output_type -> kvonce.v1.RemoveMemberResponse
+	126, // 216: kvonce.v1.Cluster.SaveSnapshot:output_type -> kvonce.v1.SaveSnapshotResponse
+	206, // [206:217] is the sub-list for method output_type
+	195, // [195:206] is the sub-list for method input_type
+	195, // [195:195] is the sub-list for extension type_name
+	195, // [195:195] is the sub-list for extension extendee
+	0,   // [0:195] is the sub-list for field type_name
 }
 
 func init() { file_kvonce_v1_kvonce_proto_init() }

@@ -36,15 +36,17 @@ func MayWait(c *fsm.Command) bool {
 	if c.Inbox != nil {
 		return c.Inbox.Kind == inbox.Process
 	}
-	return c.Kind <= fsm.Transaction || c.Kind == fsm.ProcessBatch || c.Kind == fsm.ImportItems
+	return c.Kind <= fsm.Transaction || c.IsBatchOf(inbox.Process) || c.Kind == fsm.ImportItems
 }
 
-// LeaseOf returns the duration of the lease that a command asks for, or 0, for [Proposal.Lease].
+// LeaseOf returns the duration of the longest lease that a command asks for, or 0, for
+// [Proposal.Lease].
 func LeaseOf(c *fsm.Command, s *fsm.State) time.Duration {
-	if c.Inbox == nil || c.Inbox.Kind != inbox.Begin {
-		return 0
-	}
-	return time.Duration(cmp.Or(c.Inbox.Lease, s.Settings()[fsm.InboxLease])) * time.Millisecond
+	var longest uint64
+	c.ForEachBegin(func(begin inbox.Call) {
+		longest = max(longest, cmp.Or(begin.Lease, s.Settings()[fsm.InboxLease]))
+	})
+	return time.Duration(longest) * time.Millisecond
 }
 
 // allowance is a token bucket that saves up to paceBurst of passing time. Its value is the time at

@@ -119,3 +119,20 @@ func TestLeasesAndAdministrationMayNotWait(t *testing.T) {
 		require.True(t, MayWait(&fsm.Command{Kind: kind}), kind)
 	}
 }
+
+func TestBatchesWithLeasesAreNotPaced(t *testing.T) {
+	batchOf := func(calls ...inbox.Call) *fsm.Command {
+		batch := &fsm.Command{Kind: fsm.ProcessBatch}
+		for _, call := range calls {
+			batch.Calls = append(batch.Calls, (&fsm.Command{Kind: fsm.Kind(call.Kind), Inbox: &call}).Encode())
+		}
+		return batch
+	}
+	process, complete := inbox.Call{Kind: inbox.Process}, inbox.Call{Kind: inbox.Complete}
+	begins := batchOf(process, inbox.Call{Kind: inbox.Begin, Lease: 7000}, inbox.Call{Kind: inbox.Begin, Lease: 5000})
+	require.True(t, MayWait(batchOf(process, process)))
+	require.False(t, MayWait(batchOf(process, complete)))
+	require.False(t, MayWait(begins))
+	require.Equal(t, 7*time.Second, LeaseOf(begins, new(fsm.State)))
+	require.Zero(t, LeaseOf(batchOf(process, complete), new(fsm.State)))
+}

@@ -3,6 +3,7 @@ package service
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/inbox"
@@ -24,9 +25,10 @@ func batchOf(m *kvoncev1.ProcessBatch) (fsm.Command, error) {
 	name := min(len(m.GetConsumer()), inboxlimits.ConsumerBytes) // A longer one is rejected below.
 	x, buffer := new(inbox.Call), make([]byte, 0, m.SizeVT()+n*(name+8))
 	for i, message := range m.GetMessages() {
-		call, err := inboxCallInto(x, message.Call(m.GetConsumer()))
-		if message.GetProcess() == nil {
-			err = invalid("process", "is missing")
+		single := message.Call(m.GetConsumer())
+		call, err := inboxCallInto(x, single)
+		if single.GetKind() == nil {
+			err = invalid("call", "must be exactly one of process, begin and complete")
 		}
 		if err != nil {
 			return fsm.Command{}, fmt.Errorf("messages[%d]: %w", i, err)
@@ -35,6 +37,12 @@ func batchOf(m *kvoncev1.ProcessBatch) (fsm.Command, error) {
 		buffer = batch.Calls[i][len(batch.Calls[i]):]
 	}
 	return batch, nil
+}
+
+// onlyCompletes reports whether every message of a batch finishes work that has a grant.
+func onlyCompletes(m *kvoncev1.ProcessBatch) bool {
+	startsWork := func(message *kvoncev1.BatchMessage) bool { return message.GetComplete() == nil }
+	return !slices.ContainsFunc(m.GetMessages(), startsWork)
 }
 
 // callAt returns a call of a batch that batchOf has built.

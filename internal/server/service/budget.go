@@ -101,6 +101,9 @@ func isControl(r *kvoncev1.Request) bool {
 	if call := c.GetInbox(); call != nil {
 		return call.GetProcess() == nil && call.GetBegin() == nil
 	}
+	if batch := c.GetProcessBatch(); batch != nil {
+		return onlyCompletes(batch)
+	}
 	return c == nil || c.GetSetSettings() != nil || c.GetChangeAccess() != nil
 }
 

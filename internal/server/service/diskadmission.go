@@ -85,8 +85,10 @@ func addsData(c *fsm.Command) bool {
 	ops := slices.Concat([]fsm.Op{c.Op}, c.Txn.Then, c.Txn.Else)
 	stores := slices.ContainsFunc(ops, storesValue)
 	switch {
+	case c.Kind == fsm.ProcessBatch:
+		return !c.IsBatchOf(inbox.Complete)
 	case c.Inbox == nil:
-		return stores || c.Kind == fsm.ProcessBatch || c.Kind == fsm.ImportItems
+		return stores || c.Kind == fsm.ImportItems
 	case c.Inbox.Scope == inbox.ScopeHTTP: // The SDKs send an Idempotency-Key with every delete and refresh.
 		return stores || !slices.ContainsFunc(ops, func(o fsm.Op) bool {
 			return o.Kind == fsm.Delete || o.Kind == fsm.DeleteRange || o.Kind == fsm.Refresh

@@ -159,10 +159,13 @@ func inboxResultTo(a *inbox.Answer) *kvoncev1.InboxResult {
 // permission to read the status or the settings. Without the level, the clients of 0.10.0 would
 // behave as at level 2.
 func (q *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
-	status := r.GetStatus()
+	if r == nil {
+		return
+	}
+	view, status := q.replica.View(), r.GetStatus()
+	r.FeatureLevel = uint32(view.Level())
 	if status == kvoncev1.InboxResult_GRANTED || status == kvoncev1.InboxResult_COMPARE_FAILED || r.GetWantsPayload() {
-		view := q.replica.View()
-		r.FeatureLevel, r.PayloadLimit = uint32(view.Level()), new(view.Settings()[fsm.InboxPayloadBytes])
+		r.PayloadLimit = new(view.Settings()[fsm.InboxPayloadBytes])
 	}
 }
 

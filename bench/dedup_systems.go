@@ -96,6 +96,10 @@ func newKvonceInbox(s store) processor {
 	return kvonceInbox{s.(kvonce), workload.NewInbox(s.(kvonce).Client)}
 }
 
+func newLeasedKvonceInbox(s store) processor {
+	return kvonceInbox{s.(kvonce), workload.NewLeasedInbox(s.(kvonce).Client)}
+}
+
 func (k kvonceInbox) process(ctx context.Context, key, account string, content []byte) (bool, error) {
 	return k.inbox.Process(ctx, key, account, content)
 }

@@ -22,6 +22,7 @@ func withLeases(t *testing.T, test func(*testing.T, *inboxFixture, *Consumer, *b
 	// On one CPU, a yield runs the other callers, however the operating system schedules threads.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		f.cluster.WaitRecords()
 		spied, spy := f.spiedConsumer()
 		defer spied.client.shutDown()
 		c := spied.client.Consumer("c", options...)

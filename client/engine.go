@@ -450,11 +450,16 @@ func (e *engine) touchInterval() time.Duration {
 	return e.id.ttl() / 3
 }
 
-// close fails all unsent calls and makes the engine reject new ones.
+// close fails all unsent calls, except the releases of disowned grants, and makes the engine reject
+// new ones.
 func (e *engine) close() {
 	e.closing = true
 	e.eager = false
+	releases := e.takeUnsentReleases()
 	e.failUnsent(CodeClosed, "")
+	for _, release := range releases {
+		release.enqueue(&e.writes)
+	}
 	e.updateLifecycle()
 }
 

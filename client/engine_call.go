@@ -42,6 +42,8 @@ type call struct {
 	conditional bool
 	// refreshes reports that the call is a single refresh, for which a missing key is an error.
 	refreshes bool
+	// releasesGrant reports that the engine made the call, to release a disowned grant.
+	releasesGrant bool
 	// sheddable reports that newer calls may overtake this kind of request under overload.
 	sheddable bool
 	// deadline is when the caller stops waiting, and timeout how long it waits in all. Both are

@@ -55,5 +55,21 @@ func (b disownedBegin) resultIn(r *kvoncev1.Response) *kvoncev1.InboxResult {
 func (b disownedBegin) newRelease(fence uint64) *call {
 	release := &kvoncev1.InboxCall{Consumer: b.consumer, MessageKey: b.key,
 		Kind: &kvoncev1.InboxCall_Abandon{Abandon: &kvoncev1.Abandon{Fence: fence, NotSent: true}}}
-	return newCommand(kindWrite, command{op: "abandon", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: release}}})
+	pb := &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: release}}
+	c := newCommand(kindWrite, command{op: "abandon", pb: pb})
+	c.releasesGrant = true
+	return c
+}
+
+// takeUnsentReleases removes the releases of disowned grants from the queue, and returns them.
+func (e *engine) takeUnsentReleases() (releases []*call) {
+	for element := e.writes.Front(); element != nil; {
+		c := callAt(element)
+		element = element.Next()
+		if c.releasesGrant {
+			e.writes.remove(c)
+			releases = append(releases, c)
+		}
+	}
+	return releases
 }

@@ -97,6 +97,7 @@ func batchedComplete(message string, granted *kvoncev1.BatchResponse, key string
 
 func TestBatchedLeasesAreAuthorizedAuditedAndRedacted(t *testing.T) {
 	withAuditLog(t, true, func(t *testing.T, c *Cluster, newEvents func() []string) {
+		c.WaitRecords()
 		l := enableAuth(t, c)
 		addOutsider(t, l)
 		newEvents()
@@ -115,6 +116,7 @@ func TestBatchedLeasesAreAuthorizedAuditedAndRedacted(t *testing.T) {
 
 func TestFullDisksAcceptOnlyABatchOfCompletions(t *testing.T) {
 	withDisks(t, 1, func(t *testing.T, c *Cluster, d *disks) {
+		c.WaitRecords()
 		send := func(messages ...*kvoncev1.BatchMessage) *kvoncev1.Response {
 			return d.do(c.Leader(), transport.Caller{}, requestOfBatch(messages...))
 		}

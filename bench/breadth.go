@@ -40,7 +40,7 @@ func parseBreadth(args []string) (*breadthRun, error) {
 	r := &breadthRun{}
 	fs := flag.NewFlagSet("bench breadth", flag.ExitOnError)
 	fs.IntVar(&r.rounds, "rounds", 5, "number of rounds")
-	fs.DurationVar(&r.duration, "duration", 200*time.Millisecond, "duration of each system's turn in a round")
+	fs.DurationVar(&r.duration, "duration", 150*time.Millisecond, "duration of each system's turn in a round")
 	interfaces := fs.String("interfaces", "*", "comma-separated names or patterns: "+strings.Join(interfaceNames, ", "))
 	rows := fs.String("rows", "*", "comma-separated names or patterns: "+strings.Join(rowNames, ", "))
 	fs.StringVar(&r.bin, "bin", "", "keep the programs and packages in this directory, and rebuild only what changed")

@@ -81,6 +81,16 @@
           </archive>
         </configuration>
       </plugin>
+      <plugin>
+        <artifactId>maven-checkstyle-plugin</artifactId>
+        <configuration>
+          <sourceDirectories>
+            <directory>${project.build.sourceDirectory}</directory>
+            <!-- This saves the benchmark's driver a Maven run of its own. -->
+            <directory>${project.basedir}/../../../bench/drivers/java</directory>
+          </sourceDirectories>
+        </configuration>
+      </plugin>
     </plugins>
   </build>
 </project>

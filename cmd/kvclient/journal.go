@@ -99,6 +99,7 @@ func (a *app) journalInArguments() string {
 	fs.ParseErrorsAllowlist.UnknownFlagsHandling = pflag.IgnoreUnknownFlag
 	path := fs.String("journal", "", "")
 	_ = cli.Parse(fs, a.args) // The command has reported its own error.
+	_ = a.environment().Fill(fs)
 	return *path
 }
 

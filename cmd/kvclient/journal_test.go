@@ -124,6 +124,11 @@ func TestRerunThatFailsEarlyGivesUnknownOutcome(t *testing.T) {
 	}
 }
 
+func TestJournalOfAnInvalidCommandLineMayComeFromTheEnvironment(t *testing.T) {
+	a := app{args: []string{"incr", "n", "--bogus"}, env: []string{"KVCLIENT_JOURNAL=path"}}
+	require.Equal(t, "path", a.journalInArguments())
+}
+
 // If the journal is unreadable, kvclient cannot know whether the command has already run.
 func TestUnreadableJournalGivesUnknownOutcome(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")

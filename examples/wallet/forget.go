@@ -27,7 +27,11 @@ func forget(ctx context.Context, ids []string) error {
 func forgetIfUnknown(ctx context.Context, c *client.Client, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, _, err := c.Recall(ctx, id)
+	_, found, err := c.Recall(ctx, id)
+	if !found {
+		fmt.Printf("%s is unused, or was forgotten before\n", id)
+		return nil
+	}
 	if !errors.Is(err, client.ErrWrongCluster) {
 		return errors.Join(errors.New("no restore has affected it"), err)
 	}

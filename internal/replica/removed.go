@@ -29,7 +29,7 @@ func (r *Replica) watchMembership(ctx context.Context) {
 	every(ctx, membershipCheckInterval, func(ctx context.Context) {
 		c := r.Members()
 		_, member := r.memberByID(string(r.config.ID))
-		if !member && !r.HasJoined() {
+		if !member && r.awaitsAddition() {
 			return // The entry that adds this node may have been lost, and the operator can add it again.
 		}
 		removed := len(c.Servers) > 0 && (!member || r.Leader() == nil) && r.leaderConfirmsRemoval(ctx)
@@ -41,6 +41,13 @@ func (r *Replica) watchMembership(ctx context.Context) {
 				"to rejoin, it needs a new id and a new data directory (kvnode --join)", r.config.ID))
 		}
 	})
+}
+
+// awaitsAddition reports whether this node has no evidence that it ever joined. It consults the log,
+// because a node that restarts after its removal never applies an entry again.
+func (r *Replica) awaitsAddition() bool {
+	_, recorded := r.config.Directories.Of(string(r.config.ID))
+	return r.config.Joins && !recorded
 }
 
 // leaderConfirmsRemoval queries the other nodes, and reports whether the leader of this node's

@@ -67,3 +67,17 @@ func TestNodeThatWasNeverAMemberCanStillBeAdded(t *testing.T) {
 		require.Len(t, m.Members().Servers, 2)
 	})
 }
+
+// After the restart, the node has applied nothing, so only its log shows that it was a member.
+func TestJoinedNodeThatRestartsJustAfterItsRemovalExits(t *testing.T) {
+	t.Parallel()
+	Run(t, 3, func(m *Node) { m.Joins = true }, func(t *testing.T, c *Cluster) {
+		c.WaitRecords()
+		l := c.Leader()
+		m := c.Others(l)[0]
+		require.NoError(t, l.RemoveMember(timeoutCtx(t), m.ID))
+		require.Eventually(t, func() bool { return len(m.Members().Servers) == 2 }, time.Minute, time.Millisecond)
+		c.Restart(m)
+		require.Eventually(t, func() bool { return len(m.Fatal) > 0 }, time.Minute, time.Second)
+	})
+}

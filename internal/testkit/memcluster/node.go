@@ -1,6 +1,7 @@
 package memcluster
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"os"
@@ -41,11 +42,12 @@ type Node struct {
 	*replica.Replica
 	Service *service.Service
 	// Fatal receives the errors that would terminate a real process.
-	Fatal  chan error
-	oldLog []fsm.Entry     // see WithOldLog
-	alive  context.Context // done when the node crashes
-	stop   context.CancelFunc
-	done   chan struct{}
+	Fatal   chan error
+	oldLog  []fsm.Entry     // see WithOldLog
+	cluster fsm.Incarnation // what a real node has stored in its data directory; set by Crash
+	alive   context.Context // done when the node crashes
+	stop    context.CancelFunc
+	done    chan struct{}
 }
 
 // Slowly gives a node a slow disk. Pass Slowly to New or Run as the function that configures
@@ -116,6 +118,7 @@ func (c *Cluster) Crash(m *Node) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	require.NoError(c.t, m.Shutdown(ctx))
+	m.cluster = cmp.Or(m.cluster, m.View().Incarnation())
 	c.setReplica(m, nil, nil)
 }
 

@@ -1,6 +1,7 @@
 package memcluster
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/hashicorp/raft"
@@ -15,9 +16,10 @@ type peers struct {
 	self   *Node
 }
 
-func (p peers) Records() []fsm.Node      { return p.others.c.records() }
-func (p peers) InitialAuth() bool        { return p.self.InitialAuth }
-func (p peers) Cluster() fsm.Incarnation { return p.self.View().Incarnation() }
+func (p peers) Records() []fsm.Node { return p.others.c.records() }
+func (p peers) InitialAuth() bool   { return p.self.InitialAuth }
+
+func (p peers) Cluster() fsm.Incarnation { return cmp.Or(p.self.cluster, p.self.View().Incarnation()) }
 
 func (peers) Verify(context.Context, string, string) error   { return nil }
 func (peers) Probe(context.Context, string) error            { return nil }

@@ -28,6 +28,7 @@ type machine struct {
 	prepareLevel  func(level uint64) error // see Config.PrepareLevel
 	fatal         func(error)
 	waitStored    func(index uint64) error // blocks until the entry is on this node's disk
+	onCommit      func()                   // called before committed entries are applied
 	beforePublish func(*fsm.State)         // see Config.BeforePublish
 	beforeApply   func(entry []byte)       // see Config.BeforeApply
 	archiver      *archiver                // nil without an archive
@@ -73,7 +74,8 @@ type applied struct {
 var errNotStored = errors.New("the node's storage has failed")
 
 func newMachine(log *slog.Logger, prepareLevel func(uint64) error, fatal func(error)) *machine {
-	m := &machine{log: log, prepareLevel: prepareLevel, fatal: fatal, waitStored: func(uint64) error { return nil }, state: fsm.New(), changed: make(chan struct{}),
+	m := &machine{log: log, prepareLevel: prepareLevel, fatal: fatal, waitStored: func(uint64) error { return nil }, onCommit: func() {},
+		state: fsm.New(), changed: make(chan struct{}),
 		snapshotOrder: make(chan struct{}, 1),
 		latency:       newLatencyHistogram("apply", "Time to apply one batch of log entries to the state machine, in seconds.")}
 	m.publish()
@@ -171,6 +173,7 @@ func (m *machine) applyBatch(logs []*raft.Log, out []any) error {
 	if err := m.waitStored(logs[len(logs)-1].Index); err != nil {
 		return err
 	}
+	m.onCommit()
 	for _, l := range logs {
 		if m.beforeApply != nil && l.Type == raft.LogCommand {
 			m.beforeApply(l.Data)

@@ -213,6 +213,7 @@ func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) {
 	if err := r.Leads(); err != nil {
 		return 0, err
 	}
+	r.transport.HurryAnnouncements()
 	view, err := r.Newest(ctx)
 	if err != nil {
 		return 0, err

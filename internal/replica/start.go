@@ -127,6 +127,7 @@ func (r *Replica) guardTransport() {
 	r.laggards = newLaggards(timedAppends{inner, &r.diskSpeed}, r.machine)
 	r.reconnect = newReconnectTransport(r.laggards)
 	r.transport = raftguard.NewTransport(&campaignGate{r.reconnect, r.clocks.mayCampaign}, r.config.ID)
+	r.machine.onCommit = r.transport.AnnounceCommit
 	r.transport.SetStored(r.ahead.Stored)
 	r.transport.SetInstallGate(r.digestCheck.mayInstall)
 	r.transport.SetConfirmed(func(id raft.ServerID, index uint64) { r.config.Confirmed.Note(string(id), index) })
@@ -151,7 +152,8 @@ func raftConfig(c Config, notify *raftguard.Notify) (*raft.Config, error) {
 	conf.LocalID = c.ID
 	conf.HeartbeatTimeout, conf.ElectionTimeout = c.Tuning.HeartbeatTimeout, c.Tuning.ElectionTimeout
 	conf.LeaderLeaseTimeout = c.Tuning.LeaderLeaseTimeout
-	conf.CommitTimeout = 10 * time.Millisecond
+	// The transport announces commits, so this timer only repeats a request that has failed.
+	conf.CommitTimeout = 50 * time.Millisecond
 	conf.TrailingLogs = c.Tuning.TrailingEntries
 	// Disable Raft's automatic snapshots, because the Snapshotter takes them instead.
 	conf.SnapshotInterval = math.MaxInt64 / 2

@@ -34,6 +34,8 @@
 //     denies its vote to the new voter, which has the longest log.
 //   - Transport, non-voters: a quorum elects no leader, because it needs the vote of a removed node
 //     or non-voter that alone has the last entry. That node denies its vote, and cannot campaign.
+//   - Transport, announcements: a follower's reads and watches wait for a timer, because Raft sends
+//     a new commit index only with the next entry or after its CommitTimeout.
 //   - VoteStore (#661): after a power failure, a node with a full log votes for a node with an
 //     empty log, because a vote's term and candidate are written separately.
 //   - CheckedLog, CheckedStable, VerifyBolt: the stores have no checksums, so an entry with a

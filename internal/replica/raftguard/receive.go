@@ -33,9 +33,11 @@ func (t *Transport) Consumer() <-chan raft.RPC {
 	return t.consumer
 }
 
-// Close implements raft.WithClose. It stops the goroutine that Consumer started.
+// Close implements raft.WithClose. It stops the goroutine that Consumer started, and waits for any
+// announcement in flight, as Raft does for its own requests.
 func (t *Transport) Close() error {
 	t.closeOnce.Do(func() { close(t.closed) })
+	defer t.announcer.stop()
 	return t.Inner.Close()
 }
 

@@ -31,6 +31,7 @@ var (
 type Transport struct {
 	Inner
 	*acks
+	announcer *announcer
 
 	// These are set before Raft starts, and never change afterwards.
 	mayInstall  func() error
@@ -59,7 +60,7 @@ type Transport struct {
 
 // NewTransport wraps a node's transport. The self argument is that node's ID.
 func NewTransport(inner Inner, self raft.ServerID) *Transport {
-	return &Transport{
+	t := &Transport{
 		Inner:       inner,
 		acks:        newAcks(self),
 		onConfirmed: func(raft.ServerID, uint64) {},
@@ -70,6 +71,8 @@ func NewTransport(inner Inner, self raft.ServerID) *Transport {
 		closed:      make(chan struct{}),
 		refusing:    make(chan struct{}),
 	}
+	t.announcer = newAnnouncer(t)
+	return t
 }
 
 // SetInstallGate sets a function that is called before a snapshot is sent to another node. If it
@@ -172,6 +175,7 @@ func (t *Transport) AppendEntries(
 	t.recordResponse(id, req.Term, resp.Term, sent)
 	if resp.Success {
 		t.onConfirmed(id, clamped.LeaderCommitIndex)
+		t.announcer.noteAccepted(id, target, clamped)
 	}
 	return nil
 }

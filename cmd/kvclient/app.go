@@ -137,15 +137,17 @@ func (a *app) command(args []string) (*command, []string, error) {
 	if c == nil {
 		return nil, nil, unknownCommand("", args[0], append(commandNames(), "help"))
 	}
-	if words, err := cli.CommandFirst(a.allFlags(), args[1:]); err == nil && len(words) > 0 {
-		if m := c.subcommand(words[0]); m != nil {
-			return m, words[1:], nil
-		}
-		if c.commands != nil {
-			return nil, nil, unknownCommand(c.name, words[0], c.words)
-		}
+	if c.commands == nil {
+		return c, args[1:], nil
 	}
-	return c, args[1:], nil
+	words := a.subcommandFirst(args[1:])
+	if len(words) == 0 {
+		return c, args[1:], nil
+	}
+	if m := c.subcommand(words[0]); m != nil {
+		return m, words[1:], nil
+	}
+	return nil, nil, unknownCommand(c.name, words[0], c.words)
 }
 
 // withClient opens a client, runs f and closes the client, all within --timeout.

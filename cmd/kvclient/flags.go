@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -38,6 +39,9 @@ func (a *app) allFlags() *pflag.FlagSet {
 // commandFirst moves the command's name in front of the flags. It may need two attempts, because
 // --count is a switch for list, but takes a value for watch.
 func (a *app) commandFirst(args []string) ([]string, error) {
+	if startsWithWord(args) {
+		return args, nil
+	}
 	if words, _ := cli.CommandFirst(a.allFlags(), args); len(words) > 0 && words[0] == "list" {
 		return words, nil
 	}
@@ -45,6 +49,20 @@ func (a *app) commandFirst(args []string) ([]string, error) {
 	all.Lookup("count").NoOptDefVal = ""
 	return cli.CommandFirst(all, args)
 }
+
+// subcommandFirst moves a subcommand's name in front of the flags. The result is empty if there is
+// no such name.
+func (a *app) subcommandFirst(args []string) []string {
+	if startsWithWord(args) {
+		return args
+	}
+	words, _ := cli.CommandFirst(a.allFlags(), args) // The group's own flags report any error.
+	return words
+}
+
+// startsWithWord reports whether no flag precedes the first other argument. That saves defining the
+// flags of all commands, which would be a large part of a short run.
+func startsWithWord(args []string) bool { return len(args) > 0 && !strings.HasPrefix(args[0], "-") }
 
 // wantsJSON reports whether JSON output was requested, even if the command line is otherwise
 // invalid.

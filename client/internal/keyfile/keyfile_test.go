@@ -200,7 +200,7 @@ func FuzzRead(f *testing.F) {
 		if text != "" {
 			requireCellSurvives(t, text)
 			for _, a := range artifacts {
-				require.False(t, ordinary(text) && a.pattern.MatchString(text), "the fast path skips a check")
+				require.False(t, ordinary(text) && a.pattern().MatchString(text), "the fast path skips a check")
 			}
 		}
 	})

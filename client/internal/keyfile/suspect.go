@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"unicode"
 	"unicode/utf8"
 )
@@ -14,35 +15,40 @@ import (
 // artifacts are what tools print around a key or instead of one. Each pattern must match only text
 // that [ordinary] rejects.
 var artifacts = []struct {
-	pattern *regexp.Regexp
+	pattern func() *regexp.Regexp
 	advice  string
 }{
-	{regexp.MustCompile(`^ *\d+[)~#] |^\((empty .*|integer\) .*)$`),
+	{lazyPattern(`^ *\d+[)~#] |^\((empty .*|integer\) .*)$`),
 		"looks like a formatted Redis reply; export with redis-cli --raw --scan"},
-	{regexp.MustCompile(`^(\(error\)|ERR|NOAUTH|NOPERM|WRONGPASS|WRONGTYPE|MOVED|ASK|LOADING|BUSY|CLUSTERDOWN|MASTERDOWN|DENIED|` +
+	{lazyPattern(`^(\(error\)|ERR|NOAUTH|NOPERM|WRONGPASS|WRONGTYPE|MOVED|ASK|LOADING|BUSY|CLUSTERDOWN|MASTERDOWN|DENIED|` +
 		`ERROR:?|FATAL:|NOTICE:|WARNING:|Error:|Warning:|(SCAN|I/O) error:?|AUTH failed:|Could not connect|psql:\S*|mysql:|kvclient:) |^ERROR,"`),
 		"looks like an error or warning from the export; fix its cause and export again"},
-	{regexp.MustCompile(`^(\(\d+ \pL+( affected)?\)$|\d+ rows? in set|COPY \d+$|Time: \d|[-+]{3,}$|\| |-\[ RECORD |\*{3,} \d)`),
+	{lazyPattern(`^(\(\d+ \pL+( affected)?\)$|\d+ rows? in set|COPY \d+$|Time: \d|[-+]{3,}$|\| |-\[ RECORD |\*{3,} \d)`),
 		"looks like the frame or footer of a query result; export with psql -XAtq or mysql -NBr"},
-	{regexp.MustCompile(`^(\\N|NULL|null|\(nil\)|\(null\)|#N/A|#NAME\?|#[A-Z/0]+!|#{3,})$`),
+	{lazyPattern(`^(\\N|NULL|null|\(nil\)|\(null\)|#N/A|#NAME\?|#[A-Z/0]+!|#{3,})$`),
 		"stands for a missing value; export only the rows that have a key"},
-	{regexp.MustCompile(`^-?\d+(([.,]\d+)?[eE]\+\d+|[.,]\d+E-?\d\d|\.00?)$`),
+	{lazyPattern(`^-?\d+(([.,]\d+)?[eE]\+\d+|[.,]\d+E-?\d\d|\.00?)$`),
 		"looks like a number that a spreadsheet reformatted; export the keys from their source as text"},
-	{regexp.MustCompile(`^(="|'\d+$|'.*'$)`),
+	{lazyPattern(`^(="|'\d+$|'.*'$)`),
 		"looks like a formula or literal around a key; export the plain values"},
-	{regexp.MustCompile(`^([\[{] *($|["\[\]{}])|\[\d+(,|\]$))`),
+	{lazyPattern(`^([\[{] *($|["\[\]{}])|\[\d+(,|\]$))`),
 		"looks like JSON; extract one key per line with jq -r"},
-	{regexp.MustCompile(`^\\\\?x([0-9a-f]{2})+$`),
+	{lazyPattern(`^\\\\?x([0-9a-f]{2})+$`),
 		"looks like a PostgreSQL bytea; select it with convert_from or encode, to match the consumer's keys"},
 }
 
 var (
-	columnName = regexp.MustCompile(`^((?i:([a-z_ ]+[_ ]|(message|msg|event|idempotency)-?)?(id|key|uuid|guid|ref|reference|hash)s?)|` +
+	columnName = lazyPattern(`^((?i:([a-z_ ]+[_ ]|(message|msg|event|idempotency)-?)?(id|key|uuid|guid|ref|reference|hash)s?)|` +
 		`([A-Z]?[a-z]{2,})+(Id|ID|Key)|\?column\?)$`)
 	// COPY and mysql double each backslash, so text with any other escape does not come from them.
-	escaped     = regexp.MustCompile(`^[^\\]*(\\[\\0bfnrtv][^\\]*)+$`)
-	windowsPath = regexp.MustCompile(`^[A-Za-z]:\\[^\\]`)
+	escaped     = lazyPattern(`^[^\\]*(\\[\\0bfnrtv][^\\]*)+$`)
+	windowsPath = lazyPattern(`^[A-Za-z]:\\[^\\]`)
 )
+
+// lazyPattern compiles a pattern on its first use, because every run of kvclient would pay for it.
+func lazyPattern(pattern string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
+}
 
 func suspect(text, advice string) error {
 	return fmt.Errorf("%.60q %s, or use --raw if that is exactly the key", text, advice)
@@ -65,7 +71,7 @@ func CheckKey(key string) error {
 
 // parseLine returns the key that a line stands for.
 func parseLine(line string, first bool) (string, error) {
-	if first && columnName.MatchString(strings.Trim(line, `"`)) {
+	if first && columnName().MatchString(strings.Trim(line, `"`)) {
 		return "", suspect(line, fmt.Sprintf("looks like a header; use --column %.60q", strings.Trim(line, `"`)))
 	}
 	if ordinary(line) {
@@ -137,14 +143,14 @@ func checkValue(text string) error {
 		return nil
 	}
 	for _, a := range artifacts {
-		if a.pattern.MatchString(text) {
+		if a.pattern().MatchString(text) {
 			return suspect(text, a.advice)
 		}
 	}
 	switch {
 	case strings.TrimSpace(text) != text:
 		return suspect(text, "starts or ends with a space; export without padding (psql -At, and cast char(n) to text)")
-	case strings.Contains(text, `\`) && escaped.MatchString(text) && !windowsPath.MatchString(text):
+	case strings.Contains(text, `\`) && escaped().MatchString(text) && !windowsPath().MatchString(text):
 		return suspect(text, "may have the backslash escapes of COPY or mysql; export with psql -At or mysql -NBr and import that with --raw")
 	}
 	return nil

@@ -28,9 +28,21 @@ func commandAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }
 
+// hasNoChildren reports whether this process certainly has no child, not even a zombie.
+func hasNoChildren() bool {
+	const withoutReaping = unix.WEXITED | unix.WNOHANG | unix.WNOWAIT | unix.WALL
+	err := unix.Waitid(unix.P_ALL, 0, new(unix.Siginfo), withoutReaping, nil)
+	return errors.Is(err, unix.ECHILD)
+}
+
+// processesByParent returns at least the descendants of this process. It usually has none, which is
+// much cheaper to find out than to read every process of the machine.
 func processesByParent() (map[int][]process, error) {
 	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
 		return nil, errors.New("process supervision requires /proc to be mounted for this PID namespace")
+	}
+	if hasNoChildren() {
+		return nil, nil
 	}
 	entries, err := os.ReadDir("/proc")
 	children := map[int][]process{}

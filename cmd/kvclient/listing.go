@@ -96,7 +96,7 @@ func (e envelope) split() (before, after string) {
 
 // printJSON prints the same text as app.json would for the whole object. A listing that fails
 // prints nothing if it is short. Otherwise the object stays unclosed, so that no parser accepts it.
-func printJSON[T any](a *app, e envelope, all iter.Seq2[T, error], object func(*T) fields) error {
+func printJSON[T, Object any](a *app, e envelope, all iter.Seq2[T, error], object func(*T) Object) error {
 	var items spool
 	defer items.close()
 	var before, after, separator string

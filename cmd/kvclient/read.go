@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
+	"github.com/kvonce/kvonce/internal/wire/kvjson"
 )
 
 // readFlags holds the consistency flags of read commands such as get and list.
@@ -185,7 +186,9 @@ func (l *listing) printPages(pages iter.Seq2[client.Page, error]) error {
 		// A consistent listing holds a snapshot on the node, so it should not wait for a slow reader.
 		e := envelope{name: "keys", deferred: l.flags.consistency == "serializable" || l.flags.consistent,
 			others: func() fields { return fields{}.age(l.oldest.Age).meta(l.oldest.Meta) }}
-		return printJSON(l.app, e, l.keys(pages), func(kv *client.KeyValue) fields { return keyValue(*kv, l.values) })
+		return printJSON(l.app, e, l.keys(pages), func(kv *client.KeyValue) kvjson.ListedKey {
+			return kvjson.NewListedKey(wireKeyValue(*kv), l.values)
+		})
 	case "table":
 		return printTable(l.app, "KEY REVISION VERSION VALUE", l.keys(pages), func(kv *client.KeyValue) []string {
 			return []string{quoted(kv.Key), number(kv.ModRevision), number(kv.Version), quoted(string(kv.Value))}

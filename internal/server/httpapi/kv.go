@@ -11,6 +11,8 @@ import (
 )
 
 func (a *api) get(w http.ResponseWriter, r *request) *problem.Details {
+	withHeaders := prefersValueWithHeaders(r.Header)
+	r.asJSON = r.asJSON && !withHeaders
 	match, none, p := r.conditions(r.form())
 	if p != nil {
 		return p
@@ -34,18 +36,35 @@ func (a *api) get(w http.ResponseWriter, r *request) *problem.Details {
 		w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
+	if withHeaders {
+		writeValueWithHeaders(w, kv)
+		return nil
+	}
 	r.writeKey(w, kv)
 	return nil
 }
 
-// writeKey responds with a key in the requested representation. The remaining TTL goes in a header,
+func writeValueWithHeaders(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
+	setKeyHeaders(w, kv)
+	setNumber(w, "Kvonce-Version", kv.GetVersion())
+	setNumber(w, "Kvonce-Create-Revision", kv.GetCreateRevision())
+	setNumber(w, "Kvonce-Mod-Revision", kv.GetModRevision())
+	writeBytes(w, valueWithHeaders, kv.GetValue())
+}
+
+// setKeyHeaders sets the headers of every representation. It moves the remaining TTL to a header,
 // because the body must not change unless the entity tag changes.
-func (r *request) writeKey(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
+func setKeyHeaders(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
 	w.Header().Set("Vary", "Accept")
 	if ttl := kv.GetTtlMs(); ttl > 0 {
 		setNumber(w, "Kvonce-Ttl-Ms", ttl)
 		kv.TtlMs = 0
 	}
+}
+
+// writeKey responds with a key as JSON or as its raw value.
+func (r *request) writeKey(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
+	setKeyHeaders(w, kv)
 	if r.asJSON {
 		writeJSON(w, kvjson.KeyValue(kv, true))
 		return
@@ -53,10 +72,12 @@ func (r *request) writeKey(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
 	writeRaw(w, kv.GetValue())
 }
 
-// writeRaw writes b as the response body. It ignores write errors, which mean that the client has
+func writeRaw(w http.ResponseWriter, b []byte) { writeBytes(w, rawBytes, b) }
+
+// writeBytes writes b as the response body. It ignores write errors, which mean that the client has
 // disconnected.
-func writeRaw(w http.ResponseWriter, b []byte) {
-	w.Header().Set("Content-Type", rawBytes)
+func writeBytes(w http.ResponseWriter, contentType string, b []byte) {
+	w.Header().Set("Content-Type", contentType)
 	setNumber(w, "Content-Length", uint64(len(b)))
 	_, _ = w.Write(b)
 }
@@ -117,7 +138,10 @@ func (a *api) list(w http.ResponseWriter, r *request) *problem.Details {
 		return p
 	}
 	out := response.GetRead()
-	keys := objects(out.GetKvs(), func(kv *kvoncev1.KeyValue) kvjson.Object { return kvjson.KeyValue(kv, !keyRange.KeysOnly) })
+	keys := make([]kvjson.ListedKey, len(out.GetKvs()))
+	for i, kv := range out.GetKvs() {
+		keys[i] = kvjson.NewListedKey(kv, !keyRange.KeysOnly)
+	}
 	page := kvjson.Object{"keys": keys, "revision": out.GetRevision()}
 	if out.GetMore() {
 		if last := string(out.GetKvs()[len(keys)-1].GetKey()); reverse {

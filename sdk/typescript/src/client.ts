@@ -36,7 +36,7 @@ import type {
   PutOptions,
   WriteOptions,
 } from "./store/options.js";
-import type { Limits, Reply, Request } from "./store/request.js";
+import { type Limits, type Reply, type Request, VALUE_TYPE } from "./store/request.js";
 import { Session, type SessionOptions } from "./store/session.js";
 import { tokenSource } from "./store/token.js";
 import { Transport } from "./store/transport.js";
@@ -126,8 +126,12 @@ export class Client {
   /** Returns the key's entry, or undefined if the key does not exist. */
   async get(key: Data, options: CallOptions = {}): Promise<Entry | undefined> {
     checkFields("options", options, CALL_OPTIONS);
+    const path = `/v1/kv/${pathSegment(key)}`;
+    const keyBytes = Uint8Array.from(toBytes("key", key));
+    const headers = { Accept: `${VALUE_TYPE}, application/json` };
+    const decode = (reply: Reply): Entry => decodeEntry(keyBytes, reply);
     try {
-      return await this.#read(`/v1/kv/${pathSegment(key)}`, decodeEntry, options);
+      return await this.#transport.send({ ...READ, path, headers, decode }, this.#limits(options));
     } catch (error) {
       if (error instanceof KvonceError && error.code === "NOT_FOUND") return undefined;
       throw error;
@@ -411,9 +415,19 @@ function expectNoContent({ status }: Reply): void {
   if (status !== 201 && status !== 204) throw new TypeError(`unexpected status ${status}`);
 }
 
-function decodeEntry({ body, headers }: Reply): Entry {
-  const ttlMs = headers.get("Kvonce-Ttl-Ms");
-  return new Entry({ ...parseObject(body), ttl_ms: ttlMs === null ? undefined : BigInt(ttlMs) });
+function decodeEntry(key: Uint8Array, { body, value, headers }: Reply): Entry {
+  const header = (name: string): bigint | undefined => {
+    const text = headers.get(name);
+    return text === null ? undefined : BigInt(text);
+  };
+  if (value === undefined) return new Entry({ ...parseObject(body), ttl_ms: header("Kvonce-Ttl-Ms") });
+  const metadata = {
+    version: header("Kvonce-Version"),
+    create_revision: header("Kvonce-Create-Revision"),
+    mod_revision: header("Kvonce-Mod-Revision"),
+    ttl_ms: header("Kvonce-Ttl-Ms"),
+  };
+  return new Entry(metadata, key, value);
 }
 
 interface Page {

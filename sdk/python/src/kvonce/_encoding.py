@@ -1,6 +1,7 @@
 """Validation of arguments, and their encoding in URLs, headers and JSON."""
 
 import base64
+import binascii
 import json
 import math
 import re
@@ -101,9 +102,10 @@ def bytes_field(name: str, data: bytes) -> Json:
 
 
 def read_bytes(fields: Json, name: str) -> bytes:
-    if name in fields:
-        return read(fields, name, str).encode()
-    return base64.b64decode(read(fields, f"{name}_base64", str), validate=True)
+    text = fields.get(name)
+    if isinstance(text, str):
+        return text.encode()
+    return binascii.a2b_base64(read(fields, f"{name}_base64", str), strict_mode=True)
 
 
 def read_optional_bytes(fields: Json, name: str) -> bytes | None:

@@ -29,11 +29,14 @@ class Entry:
 
 
 def parse_entry(fields: Json, *, keys_only: bool = False) -> Entry:
-    return Entry(
-        version=read(fields, "version", int),
-        key=read_bytes(fields, "key"),
-        value=b"" if keys_only else read_bytes(fields, "value"),
-        create_revision=read(fields, "create_revision", int),
-        mod_revision=read(fields, "mod_revision", int),
-        ttl=read(fields, "ttl_ms", int) / 1000 if "ttl_ms" in fields else None,
-    )
+    # A listing calls this for each key, so it avoids a function call for each number.
+    try:
+        version, created, modified = fields["version"], fields["create_revision"], fields["mod_revision"]
+    except (KeyError, TypeError):
+        raise ValueError("the version or a revision of a key is missing") from None
+    if not type(version) is type(created) is type(modified) is int:
+        raise ValueError("the version or a revision of a key is invalid")
+    key = read_bytes(fields, "key")
+    value = b"" if keys_only else read_bytes(fields, "value")
+    ttl = read(fields, "ttl_ms", int) / 1000 if "ttl_ms" in fields else None
+    return Entry(key, value, version, created, modified, ttl)

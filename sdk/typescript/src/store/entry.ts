@@ -12,8 +12,8 @@ export class KeyInfo {
   readonly ttlMs: number | undefined;
 
   /** @internal */
-  constructor(json: JsonObject) {
-    this.key = readBytes(json, "key");
+  constructor(json: JsonObject, key: Uint8Array = readBytes(json, "key")) {
+    this.key = key;
     this.version = readInteger(json, "version");
     this.createRevision = readInteger(json, "create_revision");
     this.modRevision = readInteger(json, "mod_revision");
@@ -31,9 +31,9 @@ export class Entry extends KeyInfo {
   readonly value: Uint8Array;
 
   /** @internal */
-  constructor(json: JsonObject) {
-    super(json);
-    this.value = readBytes(json, "value");
+  constructor(json: JsonObject, key?: Uint8Array, value: Uint8Array = readBytes(json, "value")) {
+    super(json, key);
+    this.value = value;
   }
 
   /** The value as text. Throws a TypeError if it is not valid UTF-8. */

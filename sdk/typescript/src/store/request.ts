@@ -3,11 +3,17 @@ import type { Failure, RequestKind } from "./failure.js";
 /** The part of `fetch` that the client uses. It must honor `init.signal` and `init.redirect`. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
 
+/** A raw value with its metadata in headers. A node that does not know this type responds with JSON. */
+export const VALUE_TYPE = "application/vnd.kvonce.value";
+
 /** A response with a 2xx status. */
 export interface Reply {
   status: number;
   headers: Headers;
+  /** Empty if `value` is set. */
   body: string;
+  /** The body of a response with the type `VALUE_TYPE`. */
+  value?: Uint8Array;
   /** When the attempt that got this response was sent, on the performance.now() clock. */
   sentAt: number;
 }

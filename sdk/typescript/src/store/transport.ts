@@ -4,7 +4,7 @@ import { Limiter } from "../core/limiter.js";
 import { type AttemptResult, Call } from "./call.js";
 import { Endpoints } from "./endpoints.js";
 import { FailureLog, networkFailure, responseFailure } from "./failure.js";
-import type { Fetch, Limits, Request } from "./request.js";
+import { type Fetch, type Limits, type Reply, type Request, VALUE_TYPE } from "./request.js";
 import type { TokenSource } from "./token.js";
 
 /**
@@ -51,8 +51,8 @@ export class Transport {
     const sentAt = performance.now();
     try {
       const response = await this.#fetch(endpoint + request.path + (request.stamp?.() ?? ""), this.#init(request, signal));
-      const body = await response.text();
-      const result = decode(request, response, body, sentAt) ?? responseFailure(endpoint, response, body);
+      const reply = await readReply(response, sentAt);
+      const result = decode(request, response, reply) ?? responseFailure(endpoint, response, reply.body);
       return "value" in result ? result : (request.review?.(result, response.headers) ?? result);
     } catch (error) {
       return networkFailure(endpoint, error);
@@ -71,10 +71,18 @@ export class Transport {
   }
 }
 
-function decode<T>(request: Request<T>, response: Response, body: string, sentAt: number): { value: T } | undefined {
+async function readReply(response: Response, sentAt: number): Promise<Reply> {
+  const { status, headers } = response;
+  if (headers.get("Content-Type") === VALUE_TYPE) {
+    return { status, headers, sentAt, body: "", value: new Uint8Array(await response.arrayBuffer()) };
+  }
+  return { status, headers, sentAt, body: await response.text() };
+}
+
+function decode<T>(request: Request<T>, response: Response, reply: Reply): { value: T } | undefined {
   if (!response.ok) return undefined;
   try {
-    return { value: request.decode({ status: response.status, headers: response.headers, body, sentAt }) };
+    return { value: request.decode(reply) };
   } catch {
     return undefined;
   }

@@ -3,6 +3,7 @@
 import uuid
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 from typing import TypeVar
 
 import httpx
@@ -30,10 +31,15 @@ T = TypeVar("T")
 # Most reverse listings want only the last few keys, so their pages start small and grow.
 _REVERSE_GROWTH = 10
 
+# A raw value with its metadata in headers. A node that does not know this type responds with JSON.
+_VALUE_TYPE = "application/vnd.kvonce.value"
+_ACCEPT_VALUE = {"Accept": f"{_VALUE_TYPE}, application/json"}
+
 
 def get(cluster: Cluster, key: Data, timeout: Duration | None) -> Flow[Entry | None]:
+    parse = partial(_parse_get, to_key("key", key))
     try:
-        return (yield from _read(cluster, _path("kv", key), _parse_get, timeout))
+        return (yield from _read(cluster, _path("kv", key), parse, timeout, _ACCEPT_VALUE))
     except KvonceError as error:
         if error.code == "NOT_FOUND":
             return None
@@ -143,20 +149,42 @@ class Write:
             raise
 
 
-def _read(cluster: Cluster, target: str, parse: Callable[[httpx.Response], T], timeout: Duration | None) -> Flow[T]:
+def _read(
+    cluster: Cluster,
+    target: str,
+    parse: Callable[[httpx.Response], T],
+    timeout: Duration | None,
+    headers: dict[str, str] | None = None,
+) -> Flow[T]:
     cluster.check_open()
-    return cluster.call(Request("read", "GET", target, parse), cluster.timeout_or_default(timeout))
+    request = Request("read", "GET", target, parse, headers=headers or {})
+    return cluster.call(request, cluster.timeout_or_default(timeout))
 
 
 def _path(route: str, key: Data) -> str:
     return f"/v1/{route}/{escape(to_key('key', key))}"
 
 
-def _parse_get(response: httpx.Response) -> Entry:
+def _parse_get(key: bytes, response: httpx.Response) -> Entry:
+    if response.headers.get("Content-Type") == _VALUE_TYPE:
+        return _parse_value(key, response)
     fields = response.json()
     if isinstance(fields, dict) and (ttl := response.headers.get("Kvonce-Ttl-Ms")):
         fields["ttl_ms"] = int(ttl)
     return parse_entry(fields)
+
+
+def _parse_value(key: bytes, response: httpx.Response) -> Entry:
+    headers = response.headers
+    ttl_ms = headers.get("Kvonce-Ttl-Ms")
+    return Entry(
+        key=key,
+        value=response.content,
+        version=int(headers.get("Kvonce-Version", "")),
+        create_revision=int(headers.get("Kvonce-Create-Revision", "")),
+        mod_revision=int(headers.get("Kvonce-Mod-Revision", "")),
+        ttl=int(ttl_ms) / 1000 if ttl_ms else None,
+    )
 
 
 def _parse_revision(response: httpx.Response) -> int:

@@ -104,11 +104,9 @@ public final class Client implements AutoCloseable {
 
     /** Reads a binary key. */
     public Optional<Entry> get(byte[] key) {
-        return find(path("kv", key), response -> {
-            Json json = Json.parse(response.body());
-            response.headers().firstValueAsLong("Kvonce-Ttl-Ms").ifPresent(ttl -> json.put("ttl_ms", ttl));
-            return Entry.read(json);
-        });
+        Request<Entry> request = newRead(path("kv", key), response -> Entry.read(key.clone(), response));
+        request.headers.put("Accept", Entry.VALUE_TYPE + ", application/json");
+        return find(request);
     }
 
     /** Lists the keys with a prefix in order. It fetches pages as needed, so it is not a snapshot. */
@@ -308,13 +306,21 @@ public final class Client implements AutoCloseable {
     }
 
     private <T> T read(String target, Function<HttpResponse<byte[]>, T> parse) {
+        return newRead(target, parse).call(cluster, timeoutMillis);
+    }
+
+    private <T> Request<T> newRead(String target, Function<HttpResponse<byte[]>, T> parse) {
         cluster.checkOpen();
-        return new Request<>(Request.Kind.READ, "GET", target, Bytes.EMPTY, parse).call(cluster, timeoutMillis);
+        return new Request<>(Request.Kind.READ, "GET", target, Bytes.EMPTY, parse);
     }
 
     private <T> Optional<T> find(String target, Function<HttpResponse<byte[]>, T> parse) {
+        return find(newRead(target, parse));
+    }
+
+    private <T> Optional<T> find(Request<T> request) {
         try {
-            return Optional.of(read(target, parse));
+            return Optional.of(request.call(cluster, timeoutMillis));
         } catch (KvonceException e) {
             if (e.is("NOT_FOUND")) {
                 return Optional.empty();

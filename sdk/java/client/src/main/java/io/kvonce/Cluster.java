@@ -86,7 +86,7 @@ final class Cluster {
         HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(url + request.target + request.stamp.get()))
                 .method(request.method, HttpRequest.BodyPublishers.ofByteArray(request.body))
                 .headers("Accept", "application/json", "User-Agent", "kvonce-java");
-        request.headers.forEach(builder::header);
+        request.headers.forEach(builder::setHeader);
         if (token != null) {
             builder.header("Authorization", "Bearer " + token.current());
         }

@@ -2,7 +2,10 @@ package io.kvonce;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.net.http.HttpHeaders;
+import java.net.http.HttpResponse;
 import java.time.Duration;
+import java.util.OptionalLong;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -13,9 +16,30 @@ import org.jspecify.annotations.Nullable;
  */
 public record Entry(
         byte[] key, byte[] value, long version, long createRevision, long modRevision, @Nullable Duration ttl) {
+    /** A raw value with its metadata in headers. A node that does not know this type responds with JSON. */
+    static final String VALUE_TYPE = "application/vnd.kvonce.value";
+
+    /** Reads the response to a get. */
+    static Entry read(byte[] key, HttpResponse<byte[]> response) {
+        HttpHeaders headers = response.headers();
+        OptionalLong ttl = headers.firstValueAsLong("Kvonce-Ttl-Ms");
+        if (!headers.allValues("Content-Type").contains(VALUE_TYPE)) {
+            Json json = Json.parse(response.body());
+            ttl.ifPresent(millis -> json.put("ttl_ms", millis));
+            return read(json);
+        }
+        return new Entry(key, response.body(), number(headers, "Kvonce-Version"),
+                number(headers, "Kvonce-Create-Revision"), number(headers, "Kvonce-Mod-Revision"),
+                ttl.isPresent() ? Duration.ofMillis(ttl.getAsLong()) : null);
+    }
+
     static Entry read(Json json) {
         return new Entry(json.bytes("key"), json.bytes("value"), json.number("version"), json.number("create_revision"),
                 json.number("mod_revision"), json.has("ttl_ms") ? Duration.ofMillis(json.number("ttl_ms")) : null);
+    }
+
+    private static long number(HttpHeaders headers, String name) {
+        return headers.firstValueAsLong(name).orElseThrow(() -> new IllegalArgumentException(name + " is missing"));
     }
 
     /** Returns the key as UTF-8 text. */

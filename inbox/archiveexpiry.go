@@ -11,12 +11,13 @@ const (
 	laneArchivedResult
 )
 
-// These constants limit read-ahead: the bytes per read, the size of a single record that may stay
-// cached until it expires, and the number of readers kept from one log entry to the next.
+// These constants limit read-ahead.
 const (
-	maxReadAhead   = 128 << 10
-	maxKeptAhead   = 16 << 10
-	maxKeptReaders = 128
+	maxReadAhead    = 128 << 10 // the bytes of one read
+	readAheadBudget = 16 << 20  // the bytes that all readers share
+	maxKeptAhead    = 16 << 10  // the size of a single record that may stay cached until it expires
+	// maxKeptReaders limits the readers that are kept from one log entry to the next.
+	maxKeptReaders = readAheadBudget / minReadBytes
 )
 
 // ExpireInOrder makes the records of each queue expire strictly in order, as archiving requires.
@@ -234,7 +235,8 @@ func (x *rowReader) nextMatch(match func(*Record) bool) Place {
 }
 
 func (x *rowReader) read(from Place) []*Record {
-	x.readBytes = min(nextReadBytes(x.readBytes), maxReadAhead)
+	share := max(minReadBytes, readAheadBudget/uint64(len(x.inbox.ahead.readers)))
+	x.readBytes = min(nextReadBytes(x.readBytes), maxReadAhead, share)
 	rows, err := x.inbox.archive.Read(x.queue, from, x.inbox.extent.bound, x.readBytes)
 	mustRead(err)
 	if len(rows) == 0 {

@@ -16,7 +16,7 @@ import (
 // fleetRun is one run of the fleet command, which measures faults under many separate clients.
 type fleetRun struct {
 	cases                    []fleetCase
-	rounds, processes        int
+	rounds                   int
 	patience, hold, duration time.Duration
 	timeline                 bool
 	logs, bin                string
@@ -31,7 +31,7 @@ func parseFleet(args []string) (r fleetRun, err error) {
 	var override fleetCase
 	fs := flag.NewFlagSet("bench fleet", flag.ExitOnError)
 	cases := fs.String("cases", "kill,start,overload1,overload16,overload128,kill-large,locks,holders,freeze",
-		"the cases; also transfer, rolling, restart and idle")
+		"the cases; also transfer, rolling, restart, idle and crowd")
 	fs.StringVar(&override.systems, "systems", "", "replaces each case's systems: any of "+allFleetSystems)
 	fs.IntVar(&override.clients, "clients", 0, "replaces each case's number of clients")
 	fs.IntVar(&override.locks, "locks", 0, "replaces the number of locks per client in the cases with locks")
@@ -39,8 +39,8 @@ func parseFleet(args []string) (r fleetRun, err error) {
 	fs.Float64Var(&override.cpu, "cpu", -1, "unless negative, replaces each case's cores per node; 0 means no limit")
 	fs.DurationVar(&override.deadline, "deadline", 0, "replaces a write's deadline of 5s, or 1s in an overload")
 	fs.IntVar(&r.rounds, "rounds", 3, "number of rounds")
-	fs.IntVar(&r.processes, "processes", 4, "number of processes that share the clients")
-	fs.DurationVar(&r.patience, "patience", 30*time.Second, "how long to wait for a recovery, a start or all locks")
+	fs.IntVar(&override.processes, "processes", 0, "replaces each case's number of client processes")
+	fs.DurationVar(&r.patience, "patience", 30*time.Second, "how long to wait for a recovery, a start or all locks; a crowd lasts twice as long")
 	fs.DurationVar(&r.hold, "hold", 4*time.Second, "how long the rate must hold to count as recovered")
 	fs.DurationVar(&r.duration, "duration", 10*time.Second, "duration of an overload")
 	fs.BoolVar(&r.timeline, "timeline", false, "print the events of every second")
@@ -49,8 +49,10 @@ func parseFleet(args []string) (r fleetRun, err error) {
 	r.defineDir(fs)
 	_ = fs.Parse(args) // exits on an error
 	switch {
-	case r.processes < 1 || r.patience <= 0 || r.hold <= 0:
-		return r, errors.New("-processes, -patience and -hold must be positive")
+	case r.patience <= 0 || r.hold <= 0:
+		return r, errors.New("-patience and -hold must be positive")
+	case override.processes < 0:
+		return r, errors.New("-processes must not be negative")
 	case override.clients < 0 || override.locks < 0 || override.rate < 0 || override.deadline < 0:
 		return r, errors.New("-clients, -locks, -rate and -deadline must not be negative")
 	}

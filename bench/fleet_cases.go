@@ -16,6 +16,7 @@ const (
 	smallNode      = 0.1 // cores
 	writeDeadline  = 5 * time.Second
 	overloadFactor = 2
+	fleetProcesses = 4
 	// saturatingWrites in flight keep a node busy even though its CPU limit adds latency.
 	saturatingWrites = 1024
 	// gentleJoins is how many clients of a process connect at a time during a warm-up.
@@ -35,6 +36,8 @@ type fleetCase struct {
 	rate           float64 // writes per second of all clients together
 	cpu            float64 // cores per node; 0 means no limit
 	deadline       time.Duration
+	processes      int  // that share the clients
+	unpaced        bool // each client starts a write as soon as its previous one has ended
 }
 
 var fleetCases = []fleetCase{
@@ -49,6 +52,7 @@ var fleetCases = []fleetCase{
 	{name: "holders", measure: (*fleetTrial).holdLocks, clients: 1000, locks: 1},
 	{name: "freeze", measure: recoveryFrom(freezeLeader), clients: 1, rate: 100, systems: "current,release"},
 	{name: "idle", measure: (*fleetTrial).idle, clients: 2000, rate: 1, systems: "current,release"},
+	{name: "crowd", measure: (*fleetTrial).crowd, clients: 6000, processes: 1, unpaced: true},
 }
 
 func overloadCase(clients int) fleetCase {
@@ -61,6 +65,7 @@ func (c fleetCase) with(flags fleetCase) fleetCase {
 	c.systems = cmp.Or(flags.systems, c.systems, "current,release,etcd")
 	c.clients = cmp.Or(flags.clients, c.clients)
 	c.deadline = cmp.Or(flags.deadline, c.deadline, writeDeadline)
+	c.processes = cmp.Or(flags.processes, c.processes, fleetProcesses)
 	if c.locks > 0 {
 		c.locks = cmp.Or(flags.locks, c.locks)
 	} else {
@@ -75,7 +80,7 @@ func (c fleetCase) with(flags fleetCase) fleetCase {
 func (c fleetCase) systemNames() []string { return strings.Split(c.systems, ",") }
 
 // needsCapacity reports whether the case's rate must be measured first.
-func (c fleetCase) needsCapacity() bool { return c.rate == 0 && c.locks == 0 }
+func (c fleetCase) needsCapacity() bool { return c.rate == 0 && c.locks == 0 && !c.unpaced }
 
 func (c fleetCase) String() string {
 	load, limit := fmt.Sprintf("%g writes/s", c.rate), "no CPU limit"
@@ -83,6 +88,8 @@ func (c fleetCase) String() string {
 		load = "twice the capacity"
 	} else if c.locks > 0 {
 		load = fmt.Sprintf("%d locks", c.clients*c.locks)
+	} else if c.unpaced {
+		load = "one write in flight each"
 	}
 	if c.cpu > 0 {
 		limit = fmt.Sprintf("%g cores per node", c.cpu)
@@ -205,6 +212,27 @@ func (t *fleetTrial) startTogether(ctx context.Context) error {
 	seconds, err := t.await(ctx, t.patience, t.allJoined)
 	t.report("Time until all have written (s)", starting.Seconds()+seconds)
 	t.report("Clients that have written", float64(t.total.Joined))
+	return err
+}
+
+// crowd starts all clients at once, with a load that leaves their process short of CPU time.
+func (t *fleetTrial) crowd(ctx context.Context) error {
+	t.cluster.limitCPU(t.cpu)
+	began := time.Now()
+	whole := 2 * t.patience
+	third := whole / 3
+	if err := t.drivers.start(ctx, "Saturate", t.clients); err != nil {
+		return err
+	}
+	starting := time.Since(began)
+	seconds, err := t.await(ctx, whole-starting, t.allJoined)
+	if err != nil {
+		return err
+	}
+	_, err = t.await(ctx, whole-time.Since(began), func() bool { return false })
+	t.report("Time until all have written (s)", starting.Seconds()+seconds)
+	t.report("Writes/s from the start", t.total.Acks.Rate(began, whole))
+	t.report("Writes/s in the last third", t.total.Acks.Rate(began.Add(whole-third), third))
 	return err
 }
 

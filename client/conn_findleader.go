@@ -52,6 +52,9 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 	nodes := c.impatientWith(doubtful, c.searchSessions(addrs, id, hello))
 	found := round.pick(ctx, nodes)
 	if found != nil {
+		if c.startsInCrowd(found) {
+			c.sessionConns.withdrawHandshakes()
+		}
 		return found, nil
 	}
 
@@ -80,7 +83,8 @@ func (c *Client) searchSessions(addrs []string, id *identity, hello *kvoncev1.He
 			s, err := c.openSession(ctx, addr, id, hello)
 			return dialResult{addr, s}, err
 		},
-		discard: func(d dialResult) { d.session.discard() },
+		discard:     func(d dialResult) { d.session.discard() },
+		withTimeout: c.config.timing.withHandshakeTimeout,
 	}
 }
 
@@ -92,7 +96,7 @@ func (c *Client) impatientWith(addrs []string, s *search[dialResult]) *search[di
 		if !slices.Contains(addrs, addr) {
 			return try(ctx, addr)
 		}
-		ctx, cancel := context.WithTimeout(ctx, c.config.timing.stagger)
+		ctx, cancel := c.config.timing.withHandshakeTimeout(ctx, c.config.timing.stagger)
 		defer cancel()
 		return try(ctx, addr)
 	}
@@ -138,7 +142,7 @@ func (e *engine) roundFailed(round *connector) {
 
 // pick returns the first session whose node does not redirect to another node. It follows the first
 // redirect, and falls back to the redirecting follower if the leader is unreachable, slow to
-// accept the connection, or in another cluster.
+// accept the connection, or in another cluster. A client that starts in a crowd follows no redirect.
 func (cn *connector) pick(ctx context.Context, nodes *search[dialResult]) *session {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -160,21 +164,35 @@ func (cn *connector) pick(ctx context.Context, nodes *search[dialResult]) *sessi
 		case leader == "":
 			follower.discard()
 			return dialed.session
+		case follower == nil && dialed.session.stream.forwards && cn.client.startsInCrowd(dialed.session):
+			dialed.session.stayWithFollower()
+			return dialed.session
 		case follower == nil:
 			follower = dialed.session
 			nodes.untried = []string{leader}
 			if follower.stream.forwards {
-				giveUp := time.AfterFunc(cn.client.config.timing.redirect, func() {
-					cn.client.markFailed(leader)
-					cancel()
-				})
-				defer giveUp.Stop()
+				stop := cn.client.limitRedirect(leader, cancel)
+				defer stop()
 			}
 		default:
 			dialed.session.discard()
 		}
 	}
 	return follower
+}
+
+// limitRedirect calls giveUp once the client has waited long enough for the leader, unless stop is
+// called first.
+func (c *Client) limitRedirect(leader string, giveUp func()) (stop func()) {
+	limit, release := c.config.timing.withHandshakeTimeout(context.Background(), c.config.timing.redirect)
+	detach := context.AfterFunc(limit, func() {
+		c.markFailed(leader)
+		giveUp()
+	})
+	return func() {
+		detach()
+		release()
+	}
 }
 
 // markFailed records that an address could not be used.

@@ -72,7 +72,7 @@ func (l *leaderSearch) startIfDue(s *session, now time.Time) {
 		l.due = now
 	}
 	running := l.result != nil
-	if !needed || running || now.Before(l.due) {
+	if !needed || running || now.Before(l.due) || client.config.timing.shouldPostponeDial() {
 		return
 	}
 	ctx, cancel := context.WithCancel(client.ctx)

@@ -6,7 +6,10 @@ import (
 
 // run is the connection manager goroutine. It keeps a session open while the client needs one.
 func (c *Client) run() {
+	runningClients.Add(1)
+	defer runningClients.Add(-1)
 	for c.waitToReconnect() && c.awaitDemand() {
+		c.awaitTurnToStart()
 		s, err := c.connect(c.ctx)
 		if err != nil {
 			c.recordConnError(err)
@@ -131,7 +134,7 @@ func (c *Client) monitorSession(s *session) *session {
 	}
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	var direct leaderSearch
+	direct := leaderSearch{due: s.leaderSearchDue, term: s.welcome.GetLeader().GetTerm()}
 	defer direct.stop()
 	standby := newStandbyDialer()
 	for {

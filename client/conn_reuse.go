@@ -161,7 +161,7 @@ func (conn *pooledConn) handshakeFailed(attempt context.Context, err error) {
 		conn.failed(connUnusable) // Only a new connection can confirm a permanent failure.
 	case attempt.Err() == nil:
 		conn.failed(nodeUnusable)
-	case errors.Is(attempt.Err(), context.Canceled): // Another node was faster.
+	case errors.Is(context.Cause(attempt), context.Canceled): // Another node was faster.
 	default:
 		conn.failed(nodeSilent)
 	}

@@ -24,6 +24,16 @@ type search[R any] struct {
 	stagger  time.Duration
 	try      func(ctx context.Context, addr string) (R, error)
 	discard  func(R) // if set, releases a successful result that the caller did not receive
+	// withTimeout, if set, measures the stagger instead of [context.WithTimeout].
+	withTimeout func(context.Context, time.Duration) (context.Context, context.CancelFunc)
+}
+
+// startStagger returns a context that is done when the next attempt is due.
+func (s *search[R]) startStagger() (context.Context, context.CancelFunc) {
+	if s.withTimeout == nil {
+		return context.WithTimeout(context.Background(), s.stagger)
+	}
+	return s.withTimeout(context.Background(), s.stagger)
 }
 
 // results yields the result of each attempt as it finishes. A new attempt starts after each result,
@@ -59,9 +69,12 @@ func (s *search[R]) results(ctx context.Context) iter.Seq2[R, error] {
 			if running == 0 {
 				return
 			}
+			stagger, stopStagger := s.startStagger()
 			select {
-			case <-time.After(s.stagger):
+			case <-stagger.Done():
+				stopStagger()
 			case r := <-finished:
+				stopStagger()
 				running--
 				if !yield(r.value, r.err) {
 					return

@@ -51,6 +51,9 @@ type session struct {
 	// received is the connection's byte count at the last check for an unresponsive node. Only the
 	// connection manager goroutine uses it.
 	received uint64
+	// leaderSearchDue is the earliest time at which a forwarded session looks for the leader. It does
+	// not change once the session is installed.
+	leaderSearchDue time.Time
 }
 
 // pings returns the option that closes a connection whose node no longer responds to pings.
@@ -91,7 +94,7 @@ func (c *Client) dialWith(addr string, dns *lookup, extra ...grpc.DialOption) (*
 // openSession connects to a node and performs the handshake. On success the caller owns the
 // session, on which only the Hello message has been sent.
 func (c *Client) openSession(ctx context.Context, addr string, id *identity, hello *kvoncev1.Hello) (*session, error) {
-	ctx, release := context.WithTimeout(ctx, c.config.timing.welcome)
+	ctx, release := c.config.timing.withHandshakeTimeout(ctx, c.config.timing.welcome)
 	defer release()
 	conn, err := c.sessionConns.acquire(addr)
 	if err != nil {
@@ -105,7 +108,7 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 	err = c.checkReferral(addr, hello, s.welcome, err)
 	detached := detach()
 	if err == nil && !detached {
-		err = ctx.Err()
+		err = context.Cause(ctx)
 	}
 	if err != nil {
 		conn.handshakeFailed(ctx, err)
@@ -117,6 +120,7 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 	s.stream = newStream(addr, s.welcome.GetNodeId(), id)
 	s.stream.welcomeTime = time.Since(s.opened)
 	s.stream.forwards = s.welcome.GetForwards() && len(s.welcome.GetIncarnation()) > 0
+	s.stream.acceptsLateID = s.welcome.GetAcceptsLateClientId()
 	return s, nil
 }
 
@@ -177,9 +181,9 @@ func (s *session) send() {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		requests, next := s.collect()
-		if len(requests) > 0 {
-			if !s.transmit(requests) {
+		frame, next := s.collect()
+		if frame != nil {
+			if !s.transmit(frame) {
 				return
 			}
 			continue
@@ -203,26 +207,33 @@ func (s *session) send() {
 
 // transmit writes pending changes to the journal and then sends a frame. It reports whether the
 // session can send more frames.
-func (s *session) transmit(requests []*kvoncev1.Request) bool {
+func (s *session) transmit(frame *kvoncev1.SessionRequest) bool {
+	requests := frame.GetRequests()
 	if err := s.client.persist(requests); err != nil {
 		s.journalFailed(requests, err)
 		return false
 	}
-	if err := s.rpc.Send(&kvoncev1.SessionRequest{Requests: requests}); err != nil {
+	if err := s.rpc.Send(frame); err != nil {
 		s.cancel() // Recv reports the cause to the receiver goroutine
 		return false
 	}
 	return true
 }
 
-func (s *session) collect() ([]*kvoncev1.Request, time.Time) {
+// collect returns the next frame. If there is none, it returns the time at which one is due, if any.
+func (s *session) collect() (*kvoncev1.SessionRequest, time.Time) {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
 	if s.stream.retired {
 		return nil, time.Time{}
 	}
 	requests := s.client.engine.collect(s.stream, time.Now())
-	return requests, s.client.engine.next(s.stream)
+	if len(requests) == 0 {
+		return nil, s.client.engine.next(s.stream)
+	}
+	frame := &kvoncev1.SessionRequest{Hello: s.stream.lateHello, Requests: requests}
+	s.stream.lateHello = nil
+	return frame, time.Time{}
 }
 
 // receive handles responses until the stream closes, and then treats the attempts still in flight
@@ -300,17 +311,30 @@ func (s *session) drain(limit time.Duration) {
 // checkUnresponsive records the session's progress, and reports whether its node has stopped
 // responding.
 func (s *session) checkUnresponsive(now time.Time) bool {
+	if !s.checkOverdue(now) {
+		return false
+	}
+	timing := &s.client.config.timing
+	allowance := turnsPerRequest * timing.lagSince(now)
+
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
-	received := s.conn.received.Load()
-	s.stream.noteReceived(received-s.received, now)
-	s.received = received
-	if !s.stream.unresponsive(&s.client.config.timing, now) {
+	if !s.stream.unresponsive(timing, now.Add(-allowance)) {
 		return false
 	}
 	s.stream.countTimeout()
 	s.stream.failure = nodeSilent
 	return true
+}
+
+// checkOverdue records the session's progress, and reports whether its responses are overdue.
+func (s *session) checkOverdue(now time.Time) bool {
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	received := s.conn.received.Load()
+	s.stream.noteReceived(received-s.received, now)
+	s.received = received
+	return s.stream.unresponsive(&s.client.config.timing, now)
 }
 
 // retireIfTooSlow moves a client with a short TTL to another node early. The stream is not closed,

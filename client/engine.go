@@ -81,6 +81,8 @@ type engine struct {
 	// forwarded reports that the client has ever been unable to reach the leader, and used a
 	// follower.
 	forwarded bool
+	// hasConnected reports that the client has ever had a stream.
+	hasConnected bool
 	// dials counts the rounds of connection attempts. Each round reads the credentials again.
 	dials uint64
 	// fatalRounds counts consecutive rounds in which every endpoint failed permanently.
@@ -426,8 +428,8 @@ func (e *engine) dropIdentity() {
 	e.updateLifecycle()
 }
 
-// registered installs the identity from a successful registration. The caller must retire the
-// current stream, because that stream's handshake had no client ID.
+// registered installs the identity from a successful registration. The caller must then call
+// useRegistration, because the current stream's handshake had no client ID.
 func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.id = newIdentity(c.secret, r)
 	e.id.resumed = e.secret != nil

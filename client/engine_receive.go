@@ -316,8 +316,7 @@ func (e *engine) handleRegisterResponse(s *stream, c *call, r *kvoncev1.Response
 	case r.GetRegistered() != nil:
 		e.registered(c, r.GetRegistered())
 		e.finish(c, r, nil, 0)
-		e.endpoints.suggest(s.addr, e.incarnation)
-		e.retireAll(s)
+		e.useRegistration(s)
 	case permanent || failsBecauseFull:
 		e.registrationFailed(c, r)
 	default:
@@ -354,8 +353,15 @@ func (e *engine) registrationFailed(c *call, r *kvoncev1.Response) {
 	}
 }
 
-// retireAll retires both s and the current stream.
-func (e *engine) retireAll(s *stream) {
+// useRegistration continues on the stream that has just registered the client, if its node allows
+// that. Otherwise, only the handshake of a new stream can present the client ID.
+func (e *engine) useRegistration(s *stream) {
+	if s.acceptsLateID && !s.retired {
+		s.identity = e.id
+		_, s.lateHello = e.hello()
+		return
+	}
+	e.endpoints.suggest(s.addr, e.incarnation)
 	s.retire()
 	if e.stream != nil {
 		e.stream.retire()
@@ -433,6 +439,7 @@ func (e *engine) lose(c *call, now time.Time) {
 func (e *engine) install(s *stream, incarnation []byte) {
 	e.stream = s
 	e.streams[s] = struct{}{}
+	e.hasConnected = true
 	e.connErr = nil
 	e.fatalRounds = 0
 	s.dial = e.dials

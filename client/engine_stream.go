@@ -30,13 +30,16 @@ const (
 )
 
 // stream is the engine's state for one gRPC stream, including the attempts in flight on it.
-// Client.mu guards it, except that addr, node, identity, welcomeTime, forwards and retiredCh do not
-// change after the handshake.
+// Client.mu guards it, except that addr, node, welcomeTime, forwards, acceptsLateID and retiredCh
+// do not change after the handshake.
 type stream struct {
 	addr, node string
-	// identity is the registration that the stream's requests use, or nil if its handshake had no
-	// client ID.
+	// identity is the registration that the stream's requests use, or nil if it has no client ID.
 	identity *identity
+	// acceptsLateID reports that the node accepts a client ID after the handshake. lateHello presents
+	// that ID, and is set until the next frame is sent.
+	acceptsLateID bool
+	lateHello     *kvoncev1.Hello
 
 	// pending holds the attempts in flight by tag, and bytes is the sum of their sizes. Tags count
 	// up from 1 to lastTag.
@@ -210,8 +213,10 @@ func (s *stream) noteReceived(bytes uint64, now time.Time) {
 }
 
 const (
-	// probeDelay leaves most of the allowed silence for the probe's round trip.
-	probeDelay    = 250 * time.Millisecond
+	// minProbeDelay leaves most of the allowed silence for the probe's round trip, and maxProbeDelay
+	// leaves half of it.
+	minProbeDelay = 250 * time.Millisecond
+	maxProbeDelay = time.Second
 	probeInterval = time.Second
 )
 
@@ -222,7 +227,21 @@ func (s *stream) probeDue() time.Time {
 	if s.writes == 0 {
 		return time.Time{}
 	}
-	return later(s.waitingSince.Add(probeDelay), s.touchedAt.Add(probeInterval))
+	return later(s.waitingSince.Add(s.probeDelay()), s.touchedAt.Add(probeInterval))
+}
+
+// probeDelay returns the silence after which a probe is sent. It allows for the latest write's
+// latency, because a probe for every write would double the load of a fleet that is already slow.
+func (s *stream) probeDelay() time.Duration {
+	if s.hasLifetime() { // Its patience may be too short for a later probe.
+		return minProbeDelay
+	}
+	return min(max(2*s.writeLoad.latency, minProbeDelay), maxProbeDelay)
+}
+
+// hasLifetime reports whether the stream's registration has owned a lock or an ephemeral key.
+func (s *stream) hasLifetime() bool {
+	return s.identity != nil && s.identity.lifetime != nil
 }
 
 // silence returns how long the node has shown no progress. A probe proves nothing about a read that
@@ -309,8 +328,7 @@ const nodesPerTTL = 5
 // [stream.unresponsive], it makes no allowance for a large frame that is still arriving, because the
 // response to a keepalive waits behind that frame.
 func (s *stream) endangersLifetime(now time.Time) bool {
-	hasLifetime := s.identity != nil && s.identity.lifetime != nil
-	if !hasLifetime || len(s.pending) == 0 {
+	if !s.hasLifetime() || len(s.pending) == 0 {
 		return false
 	}
 	patience := max(s.identity.ttl()/nodesPerTTL, minPatience) + s.uploadPause()

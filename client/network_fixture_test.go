@@ -82,8 +82,9 @@ func (n *clientNetwork) dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
 func (n *clientNetwork) open(options ...Option) *Client {
+	options = append([]Option{WithDialOptions(grpc.WithContextDialer(n.dial))}, options...)
 	c, err := Open(n.t.Context(), append(options, WithLogger(slog.New(slog.NewTextHandler(&n.log, nil))),
-		WithDialOptions(grpc.WithContextDialer(n.dial), grpc.WithResolvers(noDNS{resolver.Get("passthrough")})))...)
+		WithDialOptions(grpc.WithResolvers(noDNS{resolver.Get("passthrough")})))...)
 	require.NoError(n.t, err)
 	n.clients = append(n.clients, c)
 	return c

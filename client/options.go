@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"time"
 	"unicode/utf8"
 
@@ -81,6 +82,10 @@ type timing struct {
 	maxRetry   time.Duration // upper limit on a retry_after delay, because capacity may be freed sooner
 	// leaderSearch is the delay between attempts to reach the leader while requests are forwarded.
 	leaderSearch backoff.Policy
+	// yield waits for the process's other runnable goroutines. Tests replace it to simulate lag.
+	yield func()
+	// manyClients is the size of a process from which lag postpones handshakes.
+	manyClients int64
 }
 
 func defaultTiming() timing {
@@ -92,6 +97,7 @@ func defaultTiming() timing {
 		rejected:  backoff.New(10*time.Millisecond, 250*time.Millisecond),
 		maxRetry:  10 * time.Second,
 		redirect:  2 * staggerDelay, leaderSearch: backoff.New(time.Second, 30*time.Second),
+		yield: runtime.Gosched, manyClients: manyClients,
 	}
 }
 

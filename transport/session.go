@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	errSecondHello = status.Error(codes.InvalidArgument, "a hello is allowed only in the first frame of a stream")
+	errSecondHello = status.Error(codes.InvalidArgument, "a later hello may only add a client ID to a stream that has none")
 	errSlowReader  = status.Error(codes.ResourceExhausted, "session closed: the client stopped reading responses")
 )
 
@@ -150,7 +150,22 @@ func (ss *session) greetFirst(f *frame) (Caller, *kvoncev1.Welcome) {
 	if f.hello == nil {
 		return Caller{}, rejectHello("hello: missing in the first frame")
 	}
-	return ss.server.greet(ss.stream.Context(), f.hello)
+	caller, w := ss.server.greet(ss.stream.Context(), f.hello)
+	w.AcceptsLateClientId = true
+	return caller, w
+}
+
+// greetAgain returns the caller of a stream whose client has registered since the first Hello
+// message.
+func (ss *session) greetAgain(previous Caller, hello *kvoncev1.Hello) (Caller, error) {
+	if previous.ClientID != 0 || hello.GetClientId() == 0 {
+		return Caller{}, errSecondHello
+	}
+	caller, w := ss.server.greet(ss.stream.Context(), hello)
+	if w.GetCode() != kvoncev1.Code_OK {
+		return Caller{}, status.Error(codes.InvalidArgument, w.GetMessage())
+	}
+	return caller, nil
 }
 
 // serve starts the requests in f and in all following frames.
@@ -165,9 +180,14 @@ func (ss *session) serve(caller Caller, f *frame) error {
 		if err := ss.stream.RecvMsg(f); err != nil {
 			return err
 		}
-		if f.hello != nil {
-			return errSecondHello
+		if f.hello == nil {
+			continue
 		}
+		registered, err := ss.greetAgain(caller, f.hello)
+		if err != nil {
+			return err
+		}
+		caller = registered
 	}
 }
 

@@ -1,0 +1,137 @@
+package client
+
+import (
+	"context"
+	"math"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
+)
+
+// withLag makes a client measure the given wait for a CPU, in a process with few clients.
+func withLag(lag time.Duration) Option {
+	return func(c *config) {
+		c.timing.yield = func() { time.Sleep(lag) }
+		c.timing.manyClients = math.MaxInt64
+	}
+}
+
+// countStreams returns an option that counts the streams that a client opens.
+func countStreams(count *atomic.Int64) Option {
+	return WithDialOptions(grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc,
+		conn *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption,
+	) (grpc.ClientStream, error) {
+		count.Add(1)
+		return open(ctx, desc, conn, method, options...)
+	}))
+}
+
+// slowDial returns a dialer that takes the given time for each connection.
+func slowDial(f *fakeCluster, delay time.Duration) func(context.Context, string) (net.Conn, error) {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		select {
+		case <-time.After(delay):
+			return f.dial(ctx, addr)
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func TestLaggingClientDialsOnlyTheNodesThatItNeeds(t *testing.T) {
+	for leader, wantDials := range map[string]int64{"n1": 1, "n3": 2} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeCluster(t, 3)
+			f.setLeader(leader)
+			f.nodes[0].offersForwarding = true
+			ports := &busyPorts{dial: slowDial(f, 3*time.Second)}
+			c := f.open(ports.option(), withLag(time.Second))
+			c.mu.Lock()
+			c.engine.hasConnected = true // A new client would stay with the follower.
+			c.mu.Unlock()
+			require.NoError(t, c.put(within(t, time.Minute), "k"))
+			require.Equal(t, wantDials, ports.dials.Load())
+			require.Equal(t, leader, connectedNode(c))
+		})
+	}
+}
+
+func TestLaggingClientWaitsLongerForAResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 1)
+		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action { return action{apply: r.GetRegister() != nil} })
+		c := f.open(withLag(time.Second), WithEagerRegistration())
+		go func() { _ = c.put(t.Context(), "k") }()
+		time.Sleep(time.Second)
+		stream := currentStream(c)
+		time.Sleep(3 * time.Second)
+		require.Same(t, stream, currentStream(c))
+		time.Sleep(10 * time.Second)
+		require.NotSame(t, stream, currentStream(c), "lag must not keep a client on a dead node")
+	})
+}
+
+func TestDeadFirstEndpointDelaysEachNewClientOnlyByTheStagger(t *testing.T) {
+	for _, lag := range []time.Duration{0, 100 * time.Millisecond} {
+		for _, dropsPackets := range []bool{true, false} {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFakeCluster(t, 3)
+				f.setLeader("n2")
+				f.nodes[0].silent = true
+				dialer := WithDialOptions(grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+					if dropsPackets && addr == f.nodes[0].addr {
+						return slowDial(f, time.Hour)(ctx, addr)
+					}
+					return f.dial(ctx, addr)
+				}))
+				began := time.Now()
+				putFromEach(t, 20, func() *Client { return f.open(dialer, withLag(lag), amongManyClients) })
+				require.LessOrEqual(t, time.Since(began), staggerDelay+(turnsPerHandshake+2)*lag)
+			})
+		}
+	}
+}
+
+func TestOnePauseBarelyExtendsTheWaitForADeadNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const pause = 2 * time.Second
+		f := newFakeCluster(t, 3)
+		f.setLeader("n2")
+		f.nodes[0].silent = true
+		resumes := time.Now().Add(pause)
+		c := f.open(withLag(0), func(c *config) {
+			c.timing.yield = func() { time.Sleep(time.Until(resumes)) }
+		})
+		require.NoError(t, c.put(within(t, pause+time.Second), "k"))
+	})
+}
+
+func TestWritesThatAreAlwaysSlowNeedNoProbes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 1)
+		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
+			if !isWrite(r) {
+				return serve
+			}
+			done := make(chan struct{})
+			time.AfterFunc(600*time.Millisecond, func() { close(done) })
+			return action{apply: true, until: done}
+		})
+		c := f.open()
+		for range 10 {
+			require.NoError(t, c.put(testCtx(t), "k"))
+		}
+		require.Len(t, f.requests(isTouch), 1, "only the first write's latency is a surprise")
+
+		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return ignore })
+		go func() { _ = c.put(t.Context(), "k") }()
+		requireLeavesAfter(t, c, 2*time.Second)
+	})
+}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
@@ -19,6 +20,10 @@ const (
 	manyClients = 64
 	// maxLagToDial leaves a handshake several turns within a node's limit of 5 s.
 	maxLagToDial = 500 * time.Millisecond
+	// In a process that never catches up, a new client's wait ends at a random time between these
+	// limits. They are far apart, so that thousands of clients arrive at a rate that it can sustain.
+	minStartLimit = 10 * time.Second
+	maxStartLimit = 2 * time.Minute
 )
 
 var (
@@ -26,8 +31,6 @@ var (
 	runningClients atomic.Int64
 	// startDelay is the time between a new client's measurements of the lag.
 	startDelay = backoff.New(maxLagToDial, 2*time.Second)
-	// startLimit ends the wait in a process that never catches up, but not for all clients at once.
-	startLimit = backoff.New(30*time.Second, 30*time.Second)
 )
 
 // shouldPostponeDial reports whether the process is too far behind for a handshake that can wait.
@@ -41,7 +44,8 @@ func (c *Client) awaitTurnToStart() {
 	if !c.isNew() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, startLimit.Delay(0))
+	limit := minStartLimit + rand.N(maxStartLimit-minStartLimit)
+	ctx, cancel := context.WithTimeout(c.ctx, limit)
 	defer cancel()
 	for attempt := 0; ctx.Err() == nil && c.config.timing.shouldPostponeDial(); attempt++ {
 		c.sleep(ctx, startDelay.Delay(attempt))

@@ -44,7 +44,7 @@ func TestNewClientStartsInAProcessThatNeverCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		require.NoError(t, f.open(withLag(time.Second)).put(within(t, time.Millisecond), "k"), "few clients never wait")
-		require.NoError(t, f.open(withLag(time.Second), amongManyClients).put(within(t, 32*time.Second), "k"))
+		require.NoError(t, f.open(withLag(time.Second), amongManyClients).put(within(t, maxStartLimit+2*time.Second), "k"))
 	})
 }
 

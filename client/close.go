@@ -27,7 +27,8 @@ func (e *UnresolvedError) Error() string {
 
 // Close fails unsent calls, waits for all sent writes to be resolved, and deregisters the client,
 // which deletes the client's ephemeral keys. Close then releases the client's locks. Later calls
-// fail with [ErrClosed]. A second Close waits for the first and returns the same result.
+// fail with [ErrClosed], as does a call that its batch has skipped. A second Close waits for the
+// first and returns the same result.
 //
 // Close returns when ctx is done, at the latest. It returns an [*UnresolvedError] if outcomes are
 // still unknown, or another error if deregistration failed; the client then expires after its TTL.

@@ -22,11 +22,12 @@ func (c *Client) disown(x *call) {
 	c.wakeLocked()
 }
 
-// disown ensures that a grant is released if it is issued. It cancels the request, unless other
-// callers still wait for it.
+// disown ensures that a grant is released if it is issued. It also cancels the request, because a
+// later grant would block the caller's next Begin. If that stops a batch, its other callers send
+// their calls singly.
 func (e *engine) disown(c *call, begin disownedBegin, now time.Time) {
 	c.disowned = append(c.disowned, begin)
-	if c.abandoned {
+	if c.abandoned || c.partlyAbandoned {
 		e.cancel(c, now)
 	}
 	if c.finished {

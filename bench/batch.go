@@ -34,6 +34,8 @@ var batchRows = []batchRow{
 	{"single32", "`Handle`, 32 in flight", workload.Handle, 32, 0, 0},
 	{"single256", "`Handle`, 256 in flight", workload.Handle, 256, 0, 0},
 	{"single-distant", "`Handle`, 64 in flight, 20 ms round trip", workload.Handle, 64, 0, 20 * time.Millisecond},
+	{"leased1", "`Handle` with a lease, one message at a time", workload.HandleLeased, 1, 0, 0},
+	{"leased256", "`Handle` with a lease, 256 in flight", workload.HandleLeased, 256, 0, 0},
 	{"put1", "One plain write at a time", workload.Put, 1, 0, 0},
 	{"put256", "Plain writes, 256 in flight", workload.Put, 256, 0, 0},
 	{"failover", "Failover", workload.Failover, 1, 0, 0},
@@ -55,7 +57,7 @@ type batchOptions struct {
 func parseBatch(args []string) (o batchOptions, err error) {
 	fs := flag.NewFlagSet("bench batch", flag.ExitOnError)
 	names := fs.String("rows", "single256,single32,single1,single-distant,put1,put256,batch1000,failover",
-		"the loads; also batch256, and from Kafka: kafka, kafka64, kafka1 and distant")
+		"the loads; also batch256, leased1, leased256, and from Kafka: kafka, kafka64, kafka1 and distant")
 	fs.StringVar(&o.variant, "variant", "", "also measure the working tree with these space-separated kvnode flags")
 	fs.IntVar(&o.rounds, "rounds", 10, "number of rounds")
 	fs.DurationVar(&o.duration, "duration", 1500*time.Millisecond, "duration of each load, which also scales Kafka's backlog")

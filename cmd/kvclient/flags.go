@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -39,8 +38,8 @@ func (a *app) allFlags() *pflag.FlagSet {
 // commandFirst moves the command's name in front of the flags. It may need two attempts, because
 // --count is a switch for list, but takes a value for watch.
 func (a *app) commandFirst(args []string) ([]string, error) {
-	if startsWithWord(args) {
-		return args, nil
+	if words := a.wordAfterGlobalFlags(args); len(words) > 0 {
+		return words, nil
 	}
 	if words, _ := cli.CommandFirst(a.allFlags(), args); len(words) > 0 && words[0] == "list" {
 		return words, nil
@@ -53,16 +52,20 @@ func (a *app) commandFirst(args []string) ([]string, error) {
 // subcommandFirst moves a subcommand's name in front of the flags. The result is empty if there is
 // no such name.
 func (a *app) subcommandFirst(args []string) []string {
-	if startsWithWord(args) {
-		return args
+	if words := a.wordAfterGlobalFlags(args); len(words) > 0 {
+		return words
 	}
 	words, _ := cli.CommandFirst(a.allFlags(), args) // The group's own flags report any error.
 	return words
 }
 
-// startsWithWord reports whether no flag precedes the first other argument. That saves defining the
-// flags of all commands, which would be a large part of a short run.
-func startsWithWord(args []string) bool { return len(args) > 0 && !strings.HasPrefix(args[0], "-") }
+// wordAfterGlobalFlags moves the first word in front of the flags, if only global flags precede it.
+// Otherwise the result is empty. That saves defining the flags of all commands, which would be a
+// large part of a short run.
+func (a *app) wordAfterGlobalFlags(args []string) []string {
+	words, _ := cli.CommandFirst(a.globalFlags(""), args) // The caller tries again with all flags.
+	return words
+}
 
 // wantsJSON reports whether JSON output was requested, even if the command line is otherwise
 // invalid.

@@ -69,6 +69,9 @@ func run(ctx context.Context) (err error) {
 
 func deliver(ctx context.Context, c *client.Client, job workload.Job) (workload.Report, error) {
 	inbox := workload.NewInbox(c)
+	if job.Call == workload.HandleLeased {
+		inbox = workload.NewLeasedInbox(c)
+	}
 	send, size := workload.Singly(inbox.Process), 1
 	if job.Call == workload.Batch {
 		send, size = inbox.ProcessBatch, job.InFlight/job.Requests

@@ -8,6 +8,7 @@ type Call int
 // The calls.
 const (
 	Handle Call = iota
+	HandleLeased
 	Batch
 	Run
 	Put

@@ -18,8 +18,8 @@ type Inbox struct {
 // NewInbox uses a consumer without a lease, because its peers also write only one transaction.
 func NewInbox(c *client.Client) Inbox { return Inbox{c, c.Consumer(Consumer, WithoutLease())} }
 
-// NewLeasedInbox uses a consumer with the default options, which takes a lease on each message.
-func NewLeasedInbox(c *client.Client) Inbox { return Inbox{c, c.Consumer(Consumer)} }
+// NewLeasedInbox uses a consumer that takes a lease on each message.
+func NewLeasedInbox(c *client.Client) Inbox { return Inbox{c, c.Consumer(Consumer, withLease())} }
 
 // Process sends one message, and reports whether it is a duplicate.
 func (x Inbox) Process(ctx context.Context, key, account string, content []byte) (bool, error) {

@@ -13,6 +13,7 @@ import org.jspecify.annotations.Nullable;
 /** A strict JSON parser that loses no digits. Errors are IllegalArgumentExceptions. */
 final class JsonParser {
     static final Pattern NUMBER = Pattern.compile("-?(?:0|[1-9][0-9]*)(?:\\.[0-9]+)?(?:[eE][+-]?[0-9]+)?");
+    private static final int MAX_SMALL_DIGITS = 18;
 
     private final String text;
     private int at;
@@ -62,6 +63,29 @@ final class JsonParser {
     }
 
     private Number number() {
+        int end = endOfSmallInteger();
+        if (end < 0) {
+            return anyNumber();
+        }
+        long number = Long.parseLong(text, at, end, 10);
+        at = end;
+        return number;
+    }
+
+    /** Returns the end of a positive integer that fits a long, or -1. Those need no regular expression. */
+    private int endOfSmallInteger() {
+        int end = at;
+        while (end < text.length() && text.charAt(end) >= '0' && text.charAt(end) <= '9') {
+            end++;
+        }
+        if (end == at || end - at > MAX_SMALL_DIGITS || text.charAt(at) == '0') {
+            return -1;
+        }
+        boolean continues = end < text.length() && ".eE".indexOf(text.charAt(end)) >= 0;
+        return continues ? -1 : end;
+    }
+
+    private Number anyNumber() {
         Matcher matcher = NUMBER.matcher(text).region(at, text.length());
         check(matcher.lookingAt());
         at = matcher.end();
@@ -73,12 +97,32 @@ final class JsonParser {
     }
 
     private String string() {
-        StringBuilder out = new StringBuilder();
-        for (char c = next(); c != '"'; c = next()) {
-            check(c >= ' ');
-            out.append(c == '\\' ? unescape(next()) : c);
+        String start = plainText();
+        if (next() == '"') {
+            return start;
         }
+        StringBuilder out = new StringBuilder(start);
+        do {
+            out.append(unescape(next()));
+            out.append(plainText());
+        } while (next() != '"');
         return out.toString();
+    }
+
+    /** Reads the characters before the next quotation mark or backslash. */
+    private String plainText() {
+        int end = at;
+        while (end < text.length() && isPlain(text.charAt(end))) {
+            end++;
+        }
+        String plain = text.substring(at, end);
+        at = end;
+        check(at < text.length() && text.charAt(at) >= ' ');
+        return plain;
+    }
+
+    private static boolean isPlain(char c) {
+        return c >= ' ' && c != '"' && c != '\\';
     }
 
     private char unescape(char c) {
@@ -105,9 +149,13 @@ final class JsonParser {
     }
 
     private void skipSpace() {
-        while (at < text.length() && " \t\r\n".indexOf(text.charAt(at)) >= 0) {
+        while (at < text.length() && isSpace(text.charAt(at))) {
             at++;
         }
+    }
+
+    private static boolean isSpace(char c) {
+        return c == ' ' || c == '\t' || c == '\r' || c == '\n';
     }
 
     private void check(boolean valid) {

@@ -15,8 +15,8 @@ import (
 // through Transport.AppendEntries like Raft's own. It is therefore a request that Raft could have sent.
 
 const (
-	// announceDelay is how long an announcement waits unless followers serve reads. Under load, the
-	// next entry makes it unnecessary.
+	// announceDelay is the pause in the entries that an announcement waits for, unless followers serve
+	// reads. Under load, the next entry makes it unnecessary.
 	announceDelay = 10 * time.Millisecond
 	// hurryPeriod is how long announcements skip that delay after a follower's read. A follower with
 	// watchers reads more often than that.
@@ -150,16 +150,25 @@ func (a *announcer) awaitChange(f *recipient) bool {
 	case <-a.transport.closed:
 		return false
 	}
-	if a.hurries() {
-		return true
-	}
-	select {
-	case <-time.After(announceDelay):
-	case <-f.hurried:
-	case <-a.transport.closed:
-		return false
+	for !a.hurries() {
+		lastEntry := a.lastEntryOf(f)
+		select {
+		case <-time.After(announceDelay):
+		case <-f.hurried:
+		case <-a.transport.closed:
+			return false
+		}
+		if a.lastEntryOf(f) == lastEntry {
+			break
+		}
 	}
 	return true
+}
+
+func (a *announcer) lastEntryOf(f *recipient) uint64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return f.known.PrevLogEntry
 }
 
 // nextAnnouncement returns the request that tells a follower the commit index. None is due if the

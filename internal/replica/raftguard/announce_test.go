@@ -57,3 +57,25 @@ func TestFormerLeaderAnnouncesNothing(t *testing.T) {
 		require.True(t, isDue, "only the term and the role differ")
 	})
 }
+
+func TestAnnouncementWaitsUntilEntriesStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAnnouncer(&Transport{closed: make(chan struct{})})
+		f := &recipient{changed: make(chan struct{}, 1)}
+		signal(f.changed)
+		due := make(chan bool, 1)
+		go func() { due <- a.awaitChange(f) }()
+
+		for range 10 {
+			<-time.After(announceDelay / 3)
+			a.mu.Lock()
+			f.known.PrevLogEntry++
+			a.mu.Unlock()
+		}
+		require.Empty(t, due, "each entry has carried the commit index")
+
+		stopped := time.Now()
+		require.True(t, <-due)
+		require.LessOrEqual(t, time.Since(stopped), 2*announceDelay)
+	})
+}

@@ -77,7 +77,8 @@ func (b *Batches) Start(ctx context.Context, senders ...string) {
 	ctx, b.halt = context.WithCancel(ctx)
 	for i, name := range senders {
 		s := &batchSender{Batches: b, name: name, random: rand.New(rand.NewPCG(b.Seed, uint64(70+i)))}
-		if s.lanes = make([]lane, batchLanes); s.callsHandle() {
+		s.lanes = make([]lane, batchLanes)
+		if s.callsHandle() {
 			s.lanes = make([]lane, handleLanes)
 		}
 		b.senders = append(b.senders, s)

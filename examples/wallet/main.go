@@ -22,7 +22,7 @@ import (
 	"github.com/kvonce/kvonce/client"
 )
 
-var errUsage = errors.New("usage: wallet serve | wallet export [-keep DURATION] | wallet forget ID...")
+var errUsage = errors.New("usage: wallet serve | wallet forget ID... | wallet export [-keep DURATION]")
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {

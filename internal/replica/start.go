@@ -152,9 +152,9 @@ func raftConfig(c Config, notify *raftguard.Notify) (*raft.Config, error) {
 	conf.LocalID = c.ID
 	conf.HeartbeatTimeout, conf.ElectionTimeout = c.Tuning.HeartbeatTimeout, c.Tuning.ElectionTimeout
 	conf.LeaderLeaseTimeout = c.Tuning.LeaderLeaseTimeout
-	// The transport announces most commits, so this timer can be slow. Its requests also renew an idle
-	// leader's lease, retry a failed append, and give the commit index to a restarted follower.
-	conf.CommitTimeout = min(50*time.Millisecond, c.Tuning.LeaderLeaseTimeout/8)
+	// The transport announces most commits, but this timer's requests also renew an idle leader's
+	// lease, retry a failed append, and give the commit index to a restarted follower.
+	conf.CommitTimeout = 10 * time.Millisecond
 	conf.TrailingLogs = c.Tuning.TrailingEntries
 	// Disable Raft's automatic snapshots, because the Snapshotter takes them instead.
 	conf.SnapshotInterval = math.MaxInt64 / 2

@@ -116,6 +116,9 @@ func TestG9ReadsSeeAnExpiryPromptlyOnAQuietCluster(t *testing.T) {
 		t.Run(kindName, func(t *testing.T) {
 			Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 				leader, kind := c.Leader(), expirings[kindName]
+				if kindName == "key" {
+					kind.exists = keyExistsAtOnce
+				}
 				time.Sleep(5 * time.Second)
 				kind.start(t, leader, "name")
 				time.Sleep(shortTTL / 2)
@@ -183,6 +186,14 @@ func startKey(t *testing.T, leader *Node, name string) {
 }
 
 func keyExists(t *testing.T, leader *Node, name string) bool { return Value(t, leader, name) != "" }
+
+// keyExistsAtOnce reads the leader's own state. On virtual time, a linearizable read waits for
+// Raft's next timer, during which the key can expire.
+func keyExistsAtOnce(t *testing.T, leader *Node, name string) bool {
+	request := Get(name)
+	request.GetRead().Consistency = kvoncev1.Consistency_SERIALIZABLE
+	return len(mustDo(t, leader, transport.Caller{}, request).GetRead().GetKvs()) > 0
+}
 
 func startClient(t *testing.T, leader *Node, name string) { Register(t, leader, name, shortTTLMs) }
 

@@ -3,20 +3,72 @@ package client
 import (
 	"slices"
 	"time"
+
+	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
 // When a fleet starts, the nodes queue its handshakes, and each client ends up in the queue of every
 // node. A new client that has waited therefore takes the first node that can serve it, and withdraws
 // from the other queues. The nodes then share the handshakes, instead of each computing all of them.
-// The client moves to the leader later, at about the time when it dials its standby connections.
+// Until the others have had time to start too, the client is patient: it does not move to the leader,
+// dials no standby, and waits out an election where it is. A fleet that searched for the leader would
+// keep the nodes too busy to elect one.
 
 // crowdedHandshake is the duration from which a handshake is assumed to have waited in a queue.
 const crowdedHandshake = time.Second
 
-// startsInCrowd reports whether s would be the client's first session, and a node has kept the
-// client waiting for a handshake.
-func (c *Client) startsInCrowd(s *session) bool {
-	return c.isNew() && c.sessionConns.hasQueued(s.conn)
+// crowdPatience is how long a client in a crowd stays with a node that has no leader.
+const crowdPatience = 5 * time.Second
+
+var (
+	// crowdDuration is how long a client assumes that the rest of its fleet is still starting.
+	crowdDuration = backoff.New(time.Minute, time.Minute)
+	// crowdRetries replaces the usual delays between the attempts of a rejected request.
+	crowdRetries = backoff.New(250*time.Millisecond, 2*time.Second)
+)
+
+// detectCrowd reports whether s would be the client's first session, and a node has kept the client
+// waiting for a handshake. If so, the client becomes patient.
+func (c *Client) detectCrowd(s *session) bool {
+	if !c.isNew() || !c.sessionConns.hasQueued(s.conn) {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.engine.crowdEnds = time.Now().Add(crowdDuration.Delay(0))
+	return true
+}
+
+// isInCrowd reports whether the client has recently started in a crowd. An owner of locks or
+// ephemeral keys is excluded, because it could lose them while it waits.
+func (e *engine) isInCrowd(now time.Time) bool {
+	isOwner := e.id != nil && e.id.lifetime != nil
+	return now.Before(e.crowdEnds) && !isOwner
+}
+
+// leaderlessLimit returns how long the client stays with a node that has no leader.
+func (e *engine) leaderlessLimit(now time.Time) time.Duration {
+	if e.isInCrowd(now) {
+		return crowdPatience
+	}
+	return e.config.timing.leaderless
+}
+
+// retryDelays returns the delays between the attempts of a rejected request.
+func (e *engine) retryDelays(now time.Time) backoff.Policy {
+	if e.isInCrowd(now) {
+		return crowdRetries
+	}
+	return e.config.timing.rejected
+}
+
+// shouldPostponeDial reports whether the nodes or the process are too busy for a handshake that can
+// wait.
+func (c *Client) shouldPostponeDial(now time.Time) bool {
+	c.mu.Lock()
+	inCrowd := c.engine.isInCrowd(now)
+	c.mu.Unlock()
+	return inCrowd || c.config.timing.lagsWithManyClients()
 }
 
 // isNew reports whether the client has never had a session.
@@ -47,11 +99,4 @@ func (p *connPool) withdrawHandshakes() {
 			conn.retireLocked()
 		}
 	}
-}
-
-// stayWithFollower makes a session that is not installed yet use forwarding, and postpones the
-// search for the leader.
-func (s *session) stayWithFollower() {
-	s.stream.forwarding = true
-	s.leaderSearchDue = time.Now().Add(standbyDelay.Delay(0))
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // putFromEach opens clients, and returns them once each has written. They all start together.
@@ -99,7 +100,7 @@ func TestNodesShareTheHandshakesOfAFleetThatStarts(t *testing.T) {
 		require.Less(t, time.Since(began), fleet*cost*2/3, "one node alone would need fleet*cost")
 		require.Less(t, queues.computed.Load(), int64(2*fleet))
 
-		time.Sleep(30 * time.Second)
+		time.Sleep(70 * time.Second)
 		for _, c := range clients {
 			require.Equal(t, cluster.Leader().ID, connectedNode(c))
 		}
@@ -120,6 +121,71 @@ func TestClientThatStaysWithAFollowerSurvivesAFailover(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "2", memcluster.Value(t, cluster.Leader(), "n"))
 	})
+}
+
+// slowFirstHandshakes makes a new client meet a crowd at each of three nodes.
+func slowFirstHandshakes(n int64) time.Duration {
+	if n <= 3 {
+		return crowdedHandshake
+	}
+	return 0
+}
+
+func TestClientInACrowdPostponesItsStandbys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 3)
+		ports := &busyPorts{dial: f.dial, delay: slowFirstHandshakes}
+		c := asIfEncrypted(f.open(ports.option()))
+		require.NoError(t, c.put(testCtx(t), "k"))
+		time.Sleep(25 * time.Second)
+		require.EqualValues(t, 1, ports.open.Load())
+
+		time.Sleep(45 * time.Second)
+		require.EqualValues(t, 3, ports.open.Load())
+	})
+}
+
+func TestClientInACrowdWaitsOutAnElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(t, 3)
+		ports := &busyPorts{dial: f.dial, delay: slowFirstHandshakes}
+		c := f.open(ports.option())
+		require.NoError(t, c.put(testCtx(t), "k"))
+		dials, writes := ports.dials.Load(), len(f.requests(isWrite))
+
+		f.setLeader("")
+		time.AfterFunc(3*time.Second, func() { f.setLeader("n1") })
+		require.NoError(t, c.put(within(t, 6*time.Second), "k"))
+		require.Equal(t, dials, ports.dials.Load())
+		require.Less(t, len(f.requests(isWrite))-writes, 8)
+	})
+}
+
+func TestClientInACrowdLeavesANodeThatStaysWithoutALeader(t *testing.T) {
+	for name, test := range map[string]struct {
+		options []PutOption
+		limit   time.Duration
+	}{
+		"after its patience":        {nil, crowdPatience + 3*time.Second},
+		"at once, if it owns a key": {[]PutOption{Ephemeral()}, time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeCluster(t, 3)
+			ports := &busyPorts{dial: f.dial, delay: slowFirstHandshakes}
+			c := f.open(ports.option())
+			_, err := c.Put(testCtx(t), "k", nil, test.options...)
+			require.NoError(t, err)
+
+			f.setLeader("n2")
+			f.setScript(func(n *fakeNode, _ *kvoncev1.Request) action {
+				if n == f.nodes[0] {
+					return refuse(kvoncev1.Code_NOT_READY)
+				}
+				return serve
+			})
+			require.NoError(t, c.put(within(t, test.limit), "k"), name)
+		})
+	}
 }
 
 func TestClientKeepsTheStreamOnWhichItRegistered(t *testing.T) {

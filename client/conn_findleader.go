@@ -34,6 +34,8 @@ type connector struct {
 	// followed reports that the client switched to a restored cluster, so the Hello message for
 	// this round is out of date.
 	followed bool
+	// metCrowd reports that the client is new, and that its handshakes have waited in a queue.
+	metCrowd bool
 	// err is the error to report if the round finds no session.
 	err error
 }
@@ -52,7 +54,7 @@ func (c *Client) connect(ctx context.Context) (*session, error) {
 	nodes := c.impatientWith(doubtful, c.searchSessions(addrs, id, hello))
 	found := round.pick(ctx, nodes)
 	if found != nil {
-		if c.startsInCrowd(found) {
+		if round.metCrowd {
 			c.sessionConns.withdrawHandshakes()
 		}
 		return found, nil
@@ -142,7 +144,7 @@ func (e *engine) roundFailed(round *connector) {
 
 // pick returns the first session whose node does not redirect to another node. It follows the first
 // redirect, and falls back to the redirecting follower if the leader is unreachable, slow to
-// accept the connection, or in another cluster. A client that starts in a crowd follows no redirect.
+// accept the connection, or in another cluster.
 func (cn *connector) pick(ctx context.Context, nodes *search[dialResult]) *session {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -159,13 +161,11 @@ func (cn *connector) pick(ctx context.Context, nodes *search[dialResult]) *sessi
 		if err != nil {
 			continue
 		}
+		cn.metCrowd = cn.metCrowd || cn.client.detectCrowd(dialed.session)
 		leader := cn.redirect(dialed.session)
 		switch {
 		case leader == "":
 			follower.discard()
-			return dialed.session
-		case follower == nil && dialed.session.stream.forwards && cn.client.startsInCrowd(dialed.session):
-			dialed.session.stayWithFollower()
 			return dialed.session
 		case follower == nil:
 			follower = dialed.session

@@ -23,14 +23,15 @@ func (e *engine) startForwarding(s *stream, leader *kvoncev1.Leader) {
 
 // worthTrying reports whether calls should wait for a connection to the leader's address, which may
 // be empty. If the stream's node forwards, an address that has never worked is left to
-// leaderSearch, unless the node keeps failing.
+// leaderSearch, as is any address in a crowd, unless the node keeps failing.
 func (e *engine) worthTrying(s *stream, addr string, now time.Time) bool {
 	if addr == "" || e.endpoints.inCooldown(addr, now) {
 		return false
 	}
-	failing := !s.leaderlessSince.IsZero() && now.Sub(s.leaderlessSince) > e.config.timing.leaderless
+	failing := !s.leaderlessSince.IsZero() && now.Sub(s.leaderlessSince) > e.leaderlessLimit(now)
 	canForward := s.forwards && !failing
-	return !canForward || !e.endpoints.neverWorked(addr)
+	canWait := e.endpoints.neverWorked(addr) || e.isInCrowd(now)
+	return !canForward || !canWait
 }
 
 // responder returns the ID of the node that produced a response, which is the leader's if the
@@ -72,7 +73,7 @@ func (l *leaderSearch) startIfDue(s *session, now time.Time) {
 		l.due = now
 	}
 	running := l.result != nil
-	if !needed || running || now.Before(l.due) || client.config.timing.shouldPostponeDial() {
+	if !needed || running || now.Before(l.due) || client.shouldPostponeDial(now) {
 		return
 	}
 	ctx, cancel := context.WithCancel(client.ctx)

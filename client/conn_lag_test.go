@@ -112,26 +112,3 @@ func TestOnePauseBarelyExtendsTheWaitForADeadNode(t *testing.T) {
 		require.NoError(t, c.put(within(t, pause+time.Second), "k"))
 	})
 }
-
-func TestWritesThatAreAlwaysSlowNeedNoProbes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFakeCluster(t, 1)
-		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
-			if !isWrite(r) {
-				return serve
-			}
-			done := make(chan struct{})
-			time.AfterFunc(600*time.Millisecond, func() { close(done) })
-			return action{apply: true, until: done}
-		})
-		c := f.open()
-		for range 10 {
-			require.NoError(t, c.put(testCtx(t), "k"))
-		}
-		require.Len(t, f.requests(isTouch), 1, "only the first write's latency is a surprise")
-
-		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return ignore })
-		go func() { _ = c.put(t.Context(), "k") }()
-		requireLeavesAfter(t, c, 2*time.Second)
-	})
-}

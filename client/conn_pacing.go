@@ -33,8 +33,8 @@ var (
 	startDelay = backoff.New(maxLagToDial, 2*time.Second)
 )
 
-// shouldPostponeDial reports whether the process is too far behind for a handshake that can wait.
-func (t *timing) shouldPostponeDial() bool {
+// lagsWithManyClients reports whether the process is too far behind for a handshake that can wait.
+func (t *timing) lagsWithManyClients() bool {
 	return runningClients.Load() >= t.manyClients && t.lagSince(time.Now()) > maxLagToDial
 }
 
@@ -47,7 +47,7 @@ func (c *Client) awaitTurnToStart() {
 	limit := minStartLimit + rand.N(maxStartLimit-minStartLimit)
 	ctx, cancel := context.WithTimeout(c.ctx, limit)
 	defer cancel()
-	for attempt := 0; ctx.Err() == nil && c.config.timing.shouldPostponeDial(); attempt++ {
+	for attempt := 0; ctx.Err() == nil && c.config.timing.lagsWithManyClients(); attempt++ {
 		c.sleep(ctx, startDelay.Delay(attempt))
 	}
 }

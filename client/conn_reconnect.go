@@ -134,7 +134,7 @@ func (c *Client) monitorSession(s *session) *session {
 	}
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	direct := leaderSearch{due: s.leaderSearchDue, term: s.welcome.GetLeader().GetTerm()}
+	var direct leaderSearch
 	defer direct.stop()
 	standby := newStandbyDialer()
 	for {

@@ -51,9 +51,6 @@ type session struct {
 	// received is the connection's byte count at the last check for an unresponsive node. Only the
 	// connection manager goroutine uses it.
 	received uint64
-	// leaderSearchDue is the earliest time at which a forwarded session looks for the leader. It does
-	// not change once the session is installed.
-	leaderSearchDue time.Time
 }
 
 // pings returns the option that closes a connection whose node no longer responds to pings.

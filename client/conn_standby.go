@@ -35,7 +35,7 @@ func newStandbyDialer() *standbyDialer {
 }
 
 func (d *standbyDialer) dialIfDue(c *Client, now time.Time) {
-	if now.Before(d.due) || c.config.timing.shouldPostponeDial() {
+	if now.Before(d.due) || c.shouldPostponeDial(now) {
 		return
 	}
 	c.mu.Lock()

@@ -83,6 +83,8 @@ type engine struct {
 	forwarded bool
 	// hasConnected reports that the client has ever had a stream.
 	hasConnected bool
+	// crowdEnds is the time until which a client that has started in a crowd is patient.
+	crowdEnds time.Time
 	// dials counts the rounds of connection attempts. Each round reads the credentials again.
 	dials uint64
 	// fatalRounds counts consecutive rounds in which every endpoint failed permanently.
@@ -230,7 +232,7 @@ func (e *engine) updateLifecycle() {
 func (e *engine) retryWithBackoff(c *call, s *stream, now time.Time) {
 	due := time.Time{}
 	if s == nil || !s.retired {
-		due = now.Add(e.config.timing.rejected.Delay(c.backoffs))
+		due = now.Add(e.retryDelays(now).Delay(c.backoffs))
 		c.backoffs++
 	}
 	if after := c.rejection.GetRetryAfterMs(); after > 0 {

@@ -125,7 +125,7 @@ func (e *engine) noteProgress(s *stream, k kind) {
 func (e *engine) markLeaderless(s *stream, now time.Time) {
 	if s.leaderlessSince.IsZero() {
 		s.leaderlessSince = now
-	} else if now.Sub(s.leaderlessSince) > e.config.timing.leaderless {
+	} else if now.Sub(s.leaderlessSince) > e.leaderlessLimit(now) {
 		e.leave(s, now)
 	}
 }

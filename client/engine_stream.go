@@ -213,10 +213,8 @@ func (s *stream) noteReceived(bytes uint64, now time.Time) {
 }
 
 const (
-	// minProbeDelay leaves most of the allowed silence for the probe's round trip, and maxProbeDelay
-	// leaves half of it.
-	minProbeDelay = 250 * time.Millisecond
-	maxProbeDelay = time.Second
+	// probeDelay leaves most of the allowed silence for the probe's round trip.
+	probeDelay    = 250 * time.Millisecond
 	probeInterval = time.Second
 )
 
@@ -227,21 +225,7 @@ func (s *stream) probeDue() time.Time {
 	if s.writes == 0 {
 		return time.Time{}
 	}
-	return later(s.waitingSince.Add(s.probeDelay()), s.touchedAt.Add(probeInterval))
-}
-
-// probeDelay returns the silence after which a probe is sent. It allows for the latest write's
-// latency, because a probe for every write would double the load of a fleet that is already slow.
-func (s *stream) probeDelay() time.Duration {
-	if s.hasLifetime() { // Its patience may be too short for a later probe.
-		return minProbeDelay
-	}
-	return min(max(2*s.writeLoad.latency, minProbeDelay), maxProbeDelay)
-}
-
-// hasLifetime reports whether the stream's registration has owned a lock or an ephemeral key.
-func (s *stream) hasLifetime() bool {
-	return s.identity != nil && s.identity.lifetime != nil
+	return later(s.waitingSince.Add(probeDelay), s.touchedAt.Add(probeInterval))
 }
 
 // silence returns how long the node has shown no progress. A probe proves nothing about a read that
@@ -328,7 +312,8 @@ const nodesPerTTL = 5
 // [stream.unresponsive], it makes no allowance for a large frame that is still arriving, because the
 // response to a keepalive waits behind that frame.
 func (s *stream) endangersLifetime(now time.Time) bool {
-	if !s.hasLifetime() || len(s.pending) == 0 {
+	hasLifetime := s.identity != nil && s.identity.lifetime != nil
+	if !hasLifetime || len(s.pending) == 0 {
 		return false
 	}
 	patience := max(s.identity.ttl()/nodesPerTTL, minPatience) + s.uploadPause()

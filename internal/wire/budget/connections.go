@@ -2,6 +2,7 @@ package budget
 
 import (
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -93,6 +94,9 @@ type limitedListener struct {
 
 // Accept implements net.Listener.
 func (l *limitedListener) Accept() (net.Conn, error) {
+	// Let the previous connection's goroutine run first. A burst then waits in the kernel's backlog,
+	// instead of in the scheduler's queue, ahead of Raft.
+	runtime.Gosched()
 	socket, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err

@@ -134,6 +134,9 @@ class AsyncRunner:
 
     async def _admit(self, step: Admit) -> Callable[[], None] | None:
         slots = self._current_pool().slots[step.protected]
+        if not slots.locked():  # the usual case needs no timer
+            await slots.acquire()
+            return slots.release
         try:
             async with asyncio.timeout(step.timeout):
                 await slots.acquire()

@@ -135,8 +135,7 @@ class Cluster:
             self._preferred = self.urls[(self.urls.index(url) + 1) % len(self.urls)]
 
     def _build(self, url: str, request: Request[T]) -> httpx.Request:
-        headers = self.credentials.headers()
-        headers.update(request.headers)
+        headers = self.credentials.headers(request.headers)
         target = request.target + request.stamp()
         if len(target) < _MAX_URL_LENGTH:
             return httpx.Request(request.method, url + target, headers=headers, content=request.body)

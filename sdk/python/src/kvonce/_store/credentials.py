@@ -31,9 +31,9 @@ class Credentials:
         if self._token and (exposed := [url for url in urls if not _PRIVATE.fullmatch(url)]):
             _log.warning("the token is sent unencrypted to %s; use https://", ", ".join(exposed))
 
-    def headers(self) -> httpx.Headers:
-        """Return new headers for a request. The repr of httpx.Headers hides the token."""
-        headers = httpx.Headers({"Accept": "application/json", "User-Agent": "kvonce-python"})
+    def headers(self, own: dict[str, str] | None = None) -> httpx.Headers:
+        """Return the headers for a request, with its own. The repr of httpx.Headers hides the token."""
+        headers = httpx.Headers({"Accept": "application/json", "User-Agent": "kvonce-python", **(own or {})})
         if token := self._current():
             headers["Authorization"] = f"Bearer {token}"
         return headers

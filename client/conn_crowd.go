@@ -62,15 +62,6 @@ func (e *engine) retryDelays(now time.Time) backoff.Policy {
 	return e.config.timing.rejected
 }
 
-// shouldPostponeDial reports whether the nodes or the process are too busy for a handshake that can
-// wait.
-func (c *Client) shouldPostponeDial(now time.Time) bool {
-	c.mu.Lock()
-	inCrowd := c.engine.isInCrowd(now)
-	c.mu.Unlock()
-	return inCrowd || c.config.timing.lagsWithManyClients()
-}
-
 // isNew reports whether the client has never had a session.
 func (c *Client) isNew() bool {
 	c.mu.Lock()

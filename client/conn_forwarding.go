@@ -63,7 +63,7 @@ func (l *leaderSearch) startIfDue(s *session, now time.Time) {
 	client.mu.Lock()
 	endpoints := client.engine.endpoints
 	hasOtherAddrs := !endpoints.pinned || len(endpoints.configured) > 1
-	needed := s.stream.forwarding && hasOtherAddrs
+	needed := s.stream.forwarding && hasOtherAddrs && !client.engine.isInCrowd(now)
 	term := s.stream.term
 	client.mu.Unlock()
 
@@ -73,7 +73,7 @@ func (l *leaderSearch) startIfDue(s *session, now time.Time) {
 		l.due = now
 	}
 	running := l.result != nil
-	if !needed || running || now.Before(l.due) || client.shouldPostponeDial(now) {
+	if !needed || running || now.Before(l.due) {
 		return
 	}
 	ctx, cancel := context.WithCancel(client.ctx)

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"math"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -15,12 +14,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// withLag makes a client measure the given wait for a CPU, in a process with few clients.
+// withLag makes a client measure the given wait for a CPU.
 func withLag(lag time.Duration) Option {
-	return func(c *config) {
-		c.timing.yield = func() { time.Sleep(lag) }
-		c.timing.manyClients = math.MaxInt64
-	}
+	return func(c *config) { c.timing.yield = func() { time.Sleep(lag) } }
 }
 
 // countStreams returns an option that counts the streams that a client opens.
@@ -92,7 +88,7 @@ func TestDeadFirstEndpointDelaysEachNewClientOnlyByTheStagger(t *testing.T) {
 					return f.dial(ctx, addr)
 				}))
 				began := time.Now()
-				putFromEach(t, 20, func() *Client { return f.open(dialer, withLag(lag), amongManyClients) })
+				putFromEach(t, 20, func() *Client { return f.open(dialer, withLag(lag)) })
 				require.LessOrEqual(t, time.Since(began), staggerDelay+(turnsPerHandshake+2)*lag)
 			})
 		}
@@ -106,7 +102,7 @@ func TestOnePauseBarelyExtendsTheWaitForADeadNode(t *testing.T) {
 		f.setLeader("n2")
 		f.nodes[0].silent = true
 		resumes := time.Now().Add(pause)
-		c := f.open(withLag(0), func(c *config) {
+		c := f.open(func(c *config) {
 			c.timing.yield = func() { time.Sleep(time.Until(resumes)) }
 		})
 		require.NoError(t, c.put(within(t, pause+time.Second), "k"))

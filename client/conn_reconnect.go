@@ -6,10 +6,7 @@ import (
 
 // run is the connection manager goroutine. It keeps a session open while the client needs one.
 func (c *Client) run() {
-	runningClients.Add(1)
-	defer runningClients.Add(-1)
 	for c.waitToReconnect() && c.awaitDemand() {
-		c.awaitTurnToStart()
 		s, err := c.connect(c.ctx)
 		if err != nil {
 			c.recordConnError(err)

@@ -35,12 +35,16 @@ func newStandbyDialer() *standbyDialer {
 }
 
 func (d *standbyDialer) dialIfDue(c *Client, now time.Time) {
-	if now.Before(d.due) || c.shouldPostponeDial(now) {
+	if now.Before(d.due) {
 		return
 	}
 	c.mu.Lock()
 	round := c.engine.dials
+	inCrowd := c.engine.isInCrowd(now)
 	c.mu.Unlock()
+	if inCrowd {
+		return
+	}
 	missing := c.sessionConns.dialMissingStandbys(round)
 	if missing {
 		d.incomplete++

@@ -84,8 +84,6 @@ type timing struct {
 	leaderSearch backoff.Policy
 	// yield waits for the process's other runnable goroutines. Tests replace it to simulate lag.
 	yield func()
-	// manyClients is the size of a process from which lag postpones handshakes.
-	manyClients int64
 }
 
 func defaultTiming() timing {
@@ -97,7 +95,7 @@ func defaultTiming() timing {
 		rejected:  backoff.New(10*time.Millisecond, 250*time.Millisecond),
 		maxRetry:  10 * time.Second,
 		redirect:  2 * staggerDelay, leaderSearch: backoff.New(time.Second, 30*time.Second),
-		yield: runtime.Gosched, manyClients: manyClients,
+		yield: runtime.Gosched,
 	}
 }
 

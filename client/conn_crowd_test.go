@@ -187,27 +187,3 @@ func TestClientInACrowdLeavesANodeThatStaysWithoutALeader(t *testing.T) {
 		})
 	}
 }
-
-func TestClientKeepsTheStreamOnWhichItRegistered(t *testing.T) {
-	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
-		leader := cluster.Leader()
-		for _, node := range []*memcluster.Node{leader, cluster.Others(leader)[0]} {
-			n.route(tunnel, node)
-			var streams atomic.Int64
-			c := n.open(WithPinnedEndpoints(tunnel), countStreams(&streams))
-			require.NoError(t, c.put(testCtx(t), "k"))
-			require.NoError(t, c.put(testCtx(t), "k"))
-			require.NoError(t, c.Close(testCtx(t)))
-			require.EqualValues(t, 1, streams.Load())
-		}
-	})
-}
-
-func TestClientOpensASecondStreamIfTheNodeAcceptsNoLateClientID(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var streams atomic.Int64
-		c := newFakeCluster(t, 3).open(countStreams(&streams))
-		require.NoError(t, c.put(testCtx(t), "k"))
-		require.EqualValues(t, 2, streams.Load())
-	})
-}

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"net"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,16 +16,6 @@ import (
 // withLag makes a client measure the given wait for a CPU.
 func withLag(lag time.Duration) Option {
 	return func(c *config) { c.timing.yield = func() { time.Sleep(lag) } }
-}
-
-// countStreams returns an option that counts the streams that a client opens.
-func countStreams(count *atomic.Int64) Option {
-	return WithDialOptions(grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc,
-		conn *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption,
-	) (grpc.ClientStream, error) {
-		count.Add(1)
-		return open(ctx, desc, conn, method, options...)
-	}))
 }
 
 // slowDial returns a dialer that takes the given time for each connection.

@@ -117,7 +117,6 @@ func (c *Client) openSession(ctx context.Context, addr string, id *identity, hel
 	s.stream = newStream(addr, s.welcome.GetNodeId(), id)
 	s.stream.welcomeTime = time.Since(s.opened)
 	s.stream.forwards = s.welcome.GetForwards() && len(s.welcome.GetIncarnation()) > 0
-	s.stream.acceptsLateID = s.welcome.GetAcceptsLateClientId()
 	return s, nil
 }
 
@@ -178,9 +177,9 @@ func (s *session) send() {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		frame, next := s.collect()
-		if frame != nil {
-			if !s.transmit(frame) {
+		requests, next := s.collect()
+		if len(requests) > 0 {
+			if !s.transmit(requests) {
 				return
 			}
 			continue
@@ -204,33 +203,26 @@ func (s *session) send() {
 
 // transmit writes pending changes to the journal and then sends a frame. It reports whether the
 // session can send more frames.
-func (s *session) transmit(frame *kvoncev1.SessionRequest) bool {
-	requests := frame.GetRequests()
+func (s *session) transmit(requests []*kvoncev1.Request) bool {
 	if err := s.client.persist(requests); err != nil {
 		s.journalFailed(requests, err)
 		return false
 	}
-	if err := s.rpc.Send(frame); err != nil {
+	if err := s.rpc.Send(&kvoncev1.SessionRequest{Requests: requests}); err != nil {
 		s.cancel() // Recv reports the cause to the receiver goroutine
 		return false
 	}
 	return true
 }
 
-// collect returns the next frame. If there is none, it returns the time at which one is due, if any.
-func (s *session) collect() (*kvoncev1.SessionRequest, time.Time) {
+func (s *session) collect() ([]*kvoncev1.Request, time.Time) {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
 	if s.stream.retired {
 		return nil, time.Time{}
 	}
 	requests := s.client.engine.collect(s.stream, time.Now())
-	if len(requests) == 0 {
-		return nil, s.client.engine.next(s.stream)
-	}
-	frame := &kvoncev1.SessionRequest{Hello: s.stream.lateHello, Requests: requests}
-	s.stream.lateHello = nil
-	return frame, time.Time{}
+	return requests, s.client.engine.next(s.stream)
 }
 
 // receive handles responses until the stream closes, and then treats the attempts still in flight

@@ -430,8 +430,8 @@ func (e *engine) dropIdentity() {
 	e.updateLifecycle()
 }
 
-// registered installs the identity from a successful registration. The caller must then call
-// useRegistration, because the current stream's handshake had no client ID.
+// registered installs the identity from a successful registration. The caller must retire the
+// current stream, because that stream's handshake had no client ID.
 func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.id = newIdentity(c.secret, r)
 	e.id.resumed = e.secret != nil

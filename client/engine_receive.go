@@ -316,7 +316,8 @@ func (e *engine) handleRegisterResponse(s *stream, c *call, r *kvoncev1.Response
 	case r.GetRegistered() != nil:
 		e.registered(c, r.GetRegistered())
 		e.finish(c, r, nil, 0)
-		e.useRegistration(s)
+		e.endpoints.suggest(s.addr, e.incarnation)
+		e.retireAll(s)
 	case permanent || failsBecauseFull:
 		e.registrationFailed(c, r)
 	default:
@@ -353,15 +354,8 @@ func (e *engine) registrationFailed(c *call, r *kvoncev1.Response) {
 	}
 }
 
-// useRegistration continues on the stream that has just registered the client, if its node allows
-// that. Otherwise, only the handshake of a new stream can present the client ID.
-func (e *engine) useRegistration(s *stream) {
-	if s.acceptsLateID && !s.retired {
-		s.identity = e.id
-		_, s.lateHello = e.hello()
-		return
-	}
-	e.endpoints.suggest(s.addr, e.incarnation)
+// retireAll retires both s and the current stream.
+func (e *engine) retireAll(s *stream) {
 	s.retire()
 	if e.stream != nil {
 		e.stream.retire()

@@ -30,16 +30,13 @@ const (
 )
 
 // stream is the engine's state for one gRPC stream, including the attempts in flight on it.
-// Client.mu guards it, except that addr, node, welcomeTime, forwards, acceptsLateID and retiredCh
-// do not change after the handshake.
+// Client.mu guards it, except that addr, node, identity, welcomeTime, forwards and retiredCh do not
+// change after the handshake.
 type stream struct {
 	addr, node string
-	// identity is the registration that the stream's requests use, or nil if it has no client ID.
+	// identity is the registration that the stream's requests use, or nil if its handshake had no
+	// client ID.
 	identity *identity
-	// acceptsLateID reports that the node accepts a client ID after the handshake. lateHello presents
-	// that ID, and is set until the next frame is sent.
-	acceptsLateID bool
-	lateHello     *kvoncev1.Hello
 
 	// pending holds the attempts in flight by tag, and bytes is the sum of their sizes. Tags count
 	// up from 1 to lastTag.

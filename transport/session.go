@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	errSecondHello = status.Error(codes.InvalidArgument, "a later hello may only add a client ID to a stream that has none")
+	errSecondHello = status.Error(codes.InvalidArgument, "a hello is allowed only in the first frame of a stream")
 	errSlowReader  = status.Error(codes.ResourceExhausted, "session closed: the client stopped reading responses")
 )
 
@@ -150,22 +150,7 @@ func (ss *session) greetFirst(f *frame) (Caller, *kvoncev1.Welcome) {
 	if f.hello == nil {
 		return Caller{}, rejectHello("hello: missing in the first frame")
 	}
-	caller, w := ss.server.greet(ss.stream.Context(), f.hello)
-	w.AcceptsLateClientId = true
-	return caller, w
-}
-
-// greetAgain returns the caller of a stream whose client has registered since the first Hello
-// message.
-func (ss *session) greetAgain(previous Caller, hello *kvoncev1.Hello) (Caller, error) {
-	if previous.ClientID != 0 || hello.GetClientId() == 0 {
-		return Caller{}, errSecondHello
-	}
-	caller, w := ss.server.greet(ss.stream.Context(), hello)
-	if w.GetCode() != kvoncev1.Code_OK {
-		return Caller{}, status.Error(codes.InvalidArgument, w.GetMessage())
-	}
-	return caller, nil
+	return ss.server.greet(ss.stream.Context(), f.hello)
 }
 
 // serve starts the requests in f and in all following frames.
@@ -180,14 +165,9 @@ func (ss *session) serve(caller Caller, f *frame) error {
 		if err := ss.stream.RecvMsg(f); err != nil {
 			return err
 		}
-		if f.hello == nil {
-			continue
+		if f.hello != nil {
+			return errSecondHello
 		}
-		registered, err := ss.greetAgain(caller, f.hello)
-		if err != nil {
-			return err
-		}
-		caller = registered
 	}
 }
 

@@ -59,33 +59,6 @@ func TestSecondHelloClosesStream(t *testing.T) {
 	requireEnd(t, stream, codes.InvalidArgument)
 }
 
-func TestLateHelloAddsAClientID(t *testing.T) {
-	b := newFakeBackend()
-	s := serveTest(t, b, nil)
-	stream, w := s.open(t, &kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{}})
-	require.True(t, w.GetAcceptsLateClientId())
-	require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Hello: registeredHello(), Requests: writes(5).GetRequests()}))
-	require.NoError(t, stream.Send(writes(6)))
-	for _, write := range b.waitFor(t, 2) {
-		require.EqualValues(t, 7, write.caller.ClientID)
-		require.Equal(t, sha256.Sum256([]byte("sixteen byte key")), write.caller.Verifier)
-		write.ok(1)
-	}
-	recvResponses(t, stream, 2)
-
-	require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Hello: registeredHello()}))
-	requireEnd(t, stream, codes.InvalidArgument)
-}
-
-func TestInvalidLateHelloClosesStream(t *testing.T) {
-	s := serveTest(t, newFakeBackend(), nil)
-	for _, hello := range []*kvoncev1.Hello{{}, {ClientId: 7}, {ClientId: 7, Secret: []byte("short")}} {
-		stream, _ := s.open(t, &kvoncev1.SessionRequest{Hello: &kvoncev1.Hello{}})
-		require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Hello: hello}))
-		requireEnd(t, stream, codes.InvalidArgument)
-	}
-}
-
 // The first frame may already contain requests. With each request, the backend receives the
 // caller's identity, which includes the hash of the secret but never the secret itself.
 func TestCallerIdentityIsTakenFromHello(t *testing.T) {

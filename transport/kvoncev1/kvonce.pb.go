@@ -1191,7 +1191,7 @@ func (ClientView_State) EnumDescriptor() ([]byte, []int) {
 // SessionRequest is one frame from the client.
 type SessionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required in the first frame of a stream. See Welcome.accepts_late_client_id for later frames.
+	// Only in the first frame of a stream.
 	Hello *Hello `protobuf:"bytes,1,opt,name=hello,proto3" json:"hello,omitempty"`
 	// Requests start in this order, but may commit in a different order.
 	Requests      []*Request `protobuf:"bytes,2,rep,name=requests,proto3" json:"requests,omitempty"`
@@ -1381,14 +1381,9 @@ type Welcome struct {
 	// cluster may switch to this one.
 	Succession *Succession `protobuf:"bytes,7,opt,name=succession,proto3" json:"succession,omitempty"`
 	// The node honors Request.forward.
-	Forwards bool `protobuf:"varint,8,opt,name=forwards,proto3" json:"forwards,omitempty"`
-	// A stream that was opened without a client ID may send one more Hello, with a client ID, which
-	// applies to the requests of that frame and all later ones. A client that has just registered
-	// thus keeps its stream. The node sends no second Welcome, and closes the stream if it rejects
-	// the Hello.
-	AcceptsLateClientId bool `protobuf:"varint,9,opt,name=accepts_late_client_id,json=acceptsLateClientId,proto3" json:"accepts_late_client_id,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	Forwards      bool `protobuf:"varint,8,opt,name=forwards,proto3" json:"forwards,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Welcome) Reset() {
@@ -1473,13 +1468,6 @@ func (x *Welcome) GetSuccession() *Succession {
 func (x *Welcome) GetForwards() bool {
 	if x != nil {
 		return x.Forwards
-	}
-	return false
-}
-
-func (x *Welcome) GetAcceptsLateClientId() bool {
-	if x != nil {
-		return x.AcceptsLateClientId
 	}
 	return false
 }
@@ -12848,7 +12836,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x05Hello\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\fR\vincarnation\x12\x1b\n" +
 	"\tclient_id\x18\x02 \x01(\x04R\bclientId\x12\x16\n" +
-	"\x06secret\x18\x03 \x01(\fR\x06secret\"\xd9\x02\n" +
+	"\x06secret\x18\x03 \x01(\fR\x06secret\"\xa4\x02\n" +
 	"\aWelcome\x12#\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x0f.kvonce.v1.CodeR\x04code\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12 \n" +
@@ -12859,8 +12847,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\n" +
 	"succession\x18\a \x01(\v2\x15.kvonce.v1.SuccessionR\n" +
 	"succession\x12\x1a\n" +
-	"\bforwards\x18\b \x01(\bR\bforwards\x123\n" +
-	"\x16accepts_late_client_id\x18\t \x01(\bR\x13acceptsLateClientId\"H\n" +
+	"\bforwards\x18\b \x01(\bR\bforwards\"H\n" +
 	"\n" +
 	"Succession\x12\x1d\n" +
 	"\n" +

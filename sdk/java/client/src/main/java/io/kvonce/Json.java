@@ -21,7 +21,15 @@ final class Json {
     static final String ESCAPED = "\"\\\b\f\n\r\t";
     static final String ESCAPES = "\"\\bfnrt";
 
-    private final Map<Object, @Nullable Object> fields = new LinkedHashMap<>();
+    private final Map<Object, @Nullable Object> fields;
+
+    Json() {
+        this(new LinkedHashMap<>());
+    }
+
+    private Json(Map<Object, @Nullable Object> fields) {
+        this.fields = fields;
+    }
 
     static Json of(String name, @Nullable Object value) {
         return new Json().put(name, value);
@@ -31,13 +39,12 @@ final class Json {
         return from(JsonParser.parse(data));
     }
 
+    @SuppressWarnings("unchecked") // The parser's maps accept any value.
     private static Json from(@Nullable Object value) {
         if (!(value instanceof Map<?, ?> map)) {
             throw new IllegalArgumentException("expected a JSON object");
         }
-        Json json = new Json();
-        json.fields.putAll(map);
-        return json;
+        return new Json((Map<Object, @Nullable Object>) map);
     }
 
     Json put(String name, @Nullable Object value) {

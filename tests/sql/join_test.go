@@ -152,7 +152,9 @@ func TestCancelledStatementDoesNotFailItsRequestAtOnce(t *testing.T) {
 		j.requireCommit(func(ctx context.Context) error {
 			brief, cancel := context.WithCancel(ctx)
 			defer cancel()
-			_ = j.each(brief, "SELECT generate_series(1, 20000)", func(string) error { cancel(); return nil })
+			// The rows exceed the driver's buffer, yet a busy machine reads them within the second that they get.
+			const query = "SELECT repeat('x', 10000) FROM generate_series(1, 50)"
+			_ = j.each(brief, query, func(string) error { cancel(); return nil })
 			assert.ErrorIs(t, j.credit(brief, 1), context.Canceled)
 			return j.credit(ctx, 0)
 		})

@@ -85,6 +85,8 @@ func (c *CheckedLog) GetLog(index uint64, out *raft.Log) error {
 
 func (c *CheckedLog) read(index uint64, out *raft.Log) error {
 	what := fmt.Sprintf("log entry %d", index)
+	// BoltDB's store would decode into the buffers of out, which Raft's log cache may share.
+	*out = raft.Log{}
 	err := c.LogStore.GetLog(index, out)
 	switch {
 	case errors.Is(err, raft.ErrLogNotFound), isStoreClosed(err):

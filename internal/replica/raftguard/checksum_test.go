@@ -98,6 +98,23 @@ func TestCheckedStoresRoundTrip(t *testing.T) {
 }
 
 // ignoreNotFound returns nil if err reports a missing key.
+func TestReadingIntoAUsedEntryLeavesTheCacheIntact(t *testing.T) {
+	store, err := OpenBolt(filepath.Join(t.TempDir(), "raft.db"))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, store.Close()) }()
+	disk := NewCheckedLog(store, nil)
+	cache, err := raft.NewLogCache(8, disk)
+	require.NoError(t, err)
+	require.NoError(t, disk.StoreLog(&raft.Log{Index: 1, Term: 1, Data: content(1)}))
+	require.NoError(t, cache.StoreLog(&raft.Log{Index: 2, Term: 1, Data: content(2)}))
+
+	var entry raft.Log
+	for _, index := range []int{2, 1, 2} {
+		require.NoError(t, cache.GetLog(uint64(index), &entry))
+		require.Equal(t, string(content(index)), string(entry.Data))
+	}
+}
+
 func ignoreNotFound(err error) error {
 	if err != nil && err.Error() == "not found" {
 		return nil

@@ -64,7 +64,7 @@ func requireLevel8Rejected(e *env, endpoint string) {
 func requireWritesTooNew(e *env, txn object) {
 	for _, w := range []*client{e.client, e.session()} {
 		got := w.send("txn", txn).failsWith(failure{Code: "UNKNOWN_COMMAND"})
-		require.NotEqual(e, "unknown", got.Outcome)
+		require.NotEqual(e, "unknown", got.Outcome, got.Message)
 		require.Contains(e, got.Message, "upgrade")
 		w.put(e.key("next"), "the writer still works").succeeds()
 	}

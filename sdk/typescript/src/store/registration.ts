@@ -287,7 +287,7 @@ export class Write<T> {
     const first = await this.#request("", { timeoutMs: msUntil(deadline), signal }, urgent);
     if (!(first instanceof KvonceError) || first.outcome !== "refused" || !this.#reachedServer) return first;
     if (first.code === "WRONG_CLUSTER" && first.status === 410) return first; // the restored log has no such write
-    if (first.status === 400 || first.status === 413) this.#body = STAND_IN;
+    if ([400, 413, 501].includes(first.status ?? 0)) this.#body = STAND_IN;
     const final = await this.#request("&cancel", { timeoutMs: msUntil(deadline), signal }, urgent);
     if (!(final instanceof KvonceError) || final.outcome === "applied") return final;
     if (final.outcome === "not_applied") return final.code === "CANCELLED" ? withOutcome(first, "not_applied") : final;

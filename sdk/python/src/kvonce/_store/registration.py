@@ -284,7 +284,7 @@ class Write(Generic[T]):
                 raise
             refusal = error
         self.registration.note(refusal)
-        if refusal.status in (400, 413):
+        if refusal.status in (400, 413, 501):
             self._body = _STAND_IN
         try:
             return (yield from self._call("&cancel", deadline - time.monotonic(), protected))

@@ -119,7 +119,7 @@ final class SessionWrite {
 
     /** Cancels a refused write, because a proxy may have sent an earlier copy. */
     private Session.Result confirm(KvonceException refusal, long deadline) {
-        if (refusal.hasStatus(400, 413)) {
+        if (refusal.hasStatus(400, 413, 501)) {
             body = STAND_IN;
         }
         try {

@@ -97,7 +97,6 @@ func TestCheckedStoresRoundTrip(t *testing.T) {
 	require.NoError(t, ignoreNotFound(err))
 }
 
-// ignoreNotFound returns nil if err reports a missing key.
 func TestReadingIntoAUsedEntryLeavesTheCacheIntact(t *testing.T) {
 	store, err := OpenBolt(filepath.Join(t.TempDir(), "raft.db"))
 	require.NoError(t, err)
@@ -115,6 +114,7 @@ func TestReadingIntoAUsedEntryLeavesTheCacheIntact(t *testing.T) {
 	}
 }
 
+// ignoreNotFound returns nil if err reports a missing key.
 func ignoreNotFound(err error) error {
 	if err != nil && err.Error() == "not found" {
 		return nil

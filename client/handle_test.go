@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/client/internal/grace"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"math"
 	"strconv"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/registry"
 )
 

@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/registry"
 )
 

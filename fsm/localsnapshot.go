@@ -4,7 +4,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 // A local snapshot does not contain the archived messages themselves. It stores their extent, which

@@ -3,7 +3,7 @@ package fsm
 import (
 	"math"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/registry"
 )
 

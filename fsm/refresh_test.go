@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 func refresh(key string, ttl uint64) Op { return Op{Kind: Refresh, Key: []byte(key), TTL: ttl} }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/state/canon"
 	"github.com/kvonce/kvonce/internal/state/cow"
 	"github.com/kvonce/kvonce/registry"

@@ -25,7 +25,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 const (

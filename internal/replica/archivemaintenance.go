@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 

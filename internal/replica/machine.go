@@ -15,7 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/replica/watch"
 	"github.com/kvonce/kvonce/internal/sys/faultpoint"
 	"github.com/kvonce/kvonce/internal/sys/progress"

@@ -11,7 +11,7 @@ import (
 	"io"
 	"slices"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/backup"
 	"github.com/kvonce/kvonce/internal/backup/history"
 )

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/backup/history"
 	"github.com/kvonce/kvonce/internal/backup/objectstore/storetest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/backup/history"
 	"github.com/kvonce/kvonce/internal/backup/parts"
 	"github.com/kvonce/kvonce/internal/replica/archive"

@@ -3,7 +3,7 @@ package archive
 import (
 	"errors"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/state/canon"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 // sealedImportBatch is small, because it only has to carry records to a builder.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 func (g *generation) find(k inbox.Key, hash messageHash, live inbox.Extent) (r *inbox.Record, orphaned bool, err error) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/sys/faultpoint"
 )
 

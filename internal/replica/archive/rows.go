@@ -7,7 +7,7 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 // rowSet holds encoded records by queue.

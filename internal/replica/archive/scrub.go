@@ -3,7 +3,7 @@ package archive
 import (
 	"errors"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 // scrubStep is the number of rows or index entries that a scrub reads between calls to its pace

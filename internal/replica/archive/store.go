@@ -3,7 +3,7 @@ package archive
 import (
 	"context"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 // Store is the archive of one node. It is safe for concurrent use.

@@ -2,7 +2,7 @@ package datadir
 
 import (
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 // Pauses lists a state's consumers by whether they are paused. Pausing all consumers erases that

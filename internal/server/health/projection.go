@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
 // Rates are averaged over a window within these bounds.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/replica/watch"
 	"github.com/kvonce/kvonce/internal/server/health"

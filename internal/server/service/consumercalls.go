@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

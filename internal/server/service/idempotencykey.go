@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/state/canon"
 	"github.com/kvonce/kvonce/internal/wire/tracecontext"
 	"github.com/kvonce/kvonce/transport"

@@ -2,7 +2,7 @@ package service
 
 import (
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 

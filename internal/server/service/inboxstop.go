@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/kvonce/kvonce/fsm"
-	"github.com/kvonce/kvonce/inbox"
+	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/server/health"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )

@@ -65,7 +65,7 @@ func TestInternalDirectoriesFollowDocumentedOrder(t *testing.T) {
 }
 
 func TestProgramsAndLibrariesDoNotImportTestFixtures(t *testing.T) {
-	shipped := regexp.MustCompile("^" + module + `((cmd|client|broker|transport)(/\w+)?|fsm|registry|inbox|kvoncetest)$`)
+	shipped := regexp.MustCompile("^" + module + `((cmd|client|broker|transport)(/\w+)?|fsm(/inbox)?|registry|kvoncetest)$`)
 	imports := importGraph(t)
 	for path := range imports {
 		for _, dependency := range dependencies(imports, path) {

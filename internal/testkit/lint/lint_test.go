@@ -56,9 +56,9 @@ var allowedImports = map[string][]string{
 		"internal/sys/backoff", "internal/sys/logthrottle"},
 	"client/sqloutbox": {"client/consume", "client/internal/grace", "client/internal/label",
 		"client/internal/sqldb", "client/sqlinbox", "internal/sys/backoff"},
-	"fsm": {"inbox", "internal/state/access", "internal/state/canon", "internal/state/cow",
+	"fsm": {"fsm/inbox", "internal/state/access", "internal/state/canon", "internal/state/cow",
 		"internal/state/inboxlimits", "registry"},
-	"inbox": {"internal/state/canon", "internal/state/cow", "internal/state/downstream",
+	"fsm/inbox": {"internal/state/canon", "internal/state/cow", "internal/state/downstream",
 		"internal/state/inboxlimits"},
 	"internal/state/access":      {"internal/state/canon"},
 	"internal/state/canon":       {},
@@ -78,7 +78,7 @@ var allowedImports = map[string][]string{
 var public = regexp.MustCompile(`^(client|broker|transport)(/\w+)?$|^kvoncetest$`)
 
 // pure lists the packages that must be deterministic: their results depend only on their arguments.
-var pure = []string{"registry", "inbox", "fsm", "internal/state/access", "internal/state/canon", "internal/state/cow",
+var pure = []string{"registry", "fsm/inbox", "fsm", "internal/state/access", "internal/state/canon", "internal/state/cow",
 	"internal/state/downstream", "internal/state/inboxlimits"}
 
 // impure lists the packages that a deterministic package must not import directly.

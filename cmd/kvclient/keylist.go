@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -10,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/sys/typed"
+	"github.com/kvonce/kvonce/internal/sys/textstream"
 )
 
 // A key list has one message key per line, optionally followed by a tab and a version. A key that
@@ -58,7 +59,11 @@ func (a *app) readKeyList(name string) ([]client.MessageRef, error) {
 
 // parseKeyList returns the distinct entries of a key list.
 func parseKeyList(b []byte) (keys []client.MessageRef, err error) {
-	text := strings.NewReplacer("\r\r\n", "\n", "\r\n", "\n", "\r", "\n").Replace(decodeText(b))
+	decoded, err := io.ReadAll(textstream.Decode(bytes.NewReader(b)))
+	if err != nil {
+		return nil, err
+	}
+	text := strings.NewReplacer("\r\r\n", "\n", "\r\n", "\n", "\r", "\n").Replace(string(decoded))
 	seen := map[client.MessageRef]bool{}
 	number := 0
 	for line := range strings.SplitSeq(text, "\n") {
@@ -78,12 +83,6 @@ func parseKeyList(b []byte) (keys []client.MessageRef, err error) {
 		return nil, errors.New("the list has no keys")
 	}
 	return keys, nil
-}
-
-// decodeText converts UTF-16 to UTF-8, and leaves malformed input to the caller's parser.
-func decodeText(b []byte) string {
-	text, _ := typed.DecodeText(b)
-	return string(text)
 }
 
 // parseKeyLine parses one entry. It does not trim a key, because "a " and "a" are different

@@ -38,6 +38,8 @@ func TestAmbiguousKeyListsAreRejected(t *testing.T) {
 		`"a`:                       "quoted key is invalid",
 		"caf\xe9\n":                "save the file as UTF-8",
 		"a\x00\n\x00":              "save the file as UTF-8",
+		"\xff\xfea\x00\x00\xd8":    "UTF-16 text is malformed",
+		"\xff\xfea\x00b":           "UTF-16 text is malformed",
 		"a\tuncertain\t1h\t2\t-\n": "more than two columns",
 	} {
 		_, err := parseKeyList([]byte(text))

@@ -4,14 +4,16 @@ package textstream
 import (
 	"bufio"
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"io"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-var errUTF16 = errors.New("the UTF-16 text is malformed or truncated; export the file again as UTF-8")
+var errUTF16 = errors.New("the UTF-16 text is malformed or truncated; save or export the file again as UTF-8")
 
 // Decode strips a UTF-8 byte order mark, and converts UTF-16 that has one to UTF-8. Malformed
 // UTF-16 is a read error, because a replacement character would change a key. Other input is
@@ -24,12 +26,37 @@ func Decode(r io.Reader) io.Reader {
 		_, _ = in.Discard(3) // the bytes are buffered
 	case bytes.HasPrefix(start, []byte("\xff\xfe")):
 		_, _ = in.Discard(2)
-		return &utf16Reader{in: in, order: binary.LittleEndian}
+		return decodeUTF16(in, unicode.LittleEndian)
 	case bytes.HasPrefix(start, []byte("\xfe\xff")):
 		_, _ = in.Discard(2)
-		return &utf16Reader{in: in, order: binary.BigEndian}
+		return decodeUTF16(in, unicode.BigEndian)
 	}
 	return in
+}
+
+func decodeUTF16(r io.Reader, order unicode.Endianness) io.Reader {
+	utf16 := unicode.UTF16(order, unicode.IgnoreBOM)
+	return transform.NewReader(r, losslessDecoder{utf16.NewDecoder(), utf16.NewEncoder()})
+}
+
+// losslessDecoder fails where its Decoder substitutes U+FFFD for malformed input. Well-formed input
+// may contain that character too, but only such input is the same when it is encoded again.
+type losslessDecoder struct {
+	*encoding.Decoder
+	encoder *encoding.Encoder
+}
+
+func (d losslessDecoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	nDst, nSrc, err = d.Decoder.Transform(dst, src, atEOF)
+	replacement := bytes.Index(dst[:nDst], []byte(string(utf8.RuneError)))
+	if replacement < 0 {
+		return nDst, nSrc, err
+	}
+	encoded, encodeErr := d.encoder.Bytes(dst[:nDst])
+	if encodeErr != nil || !bytes.Equal(encoded, src[:nSrc]) {
+		return replacement, nSrc, errUTF16
+	}
+	return nDst, nSrc, err
 }
 
 // Sticky returns a reader that repeats the first error of r, which a bufio.Reader reports only once.
@@ -45,43 +72,4 @@ func (s *stickyReader) Read(p []byte) (n int, _ error) {
 		n, s.err = s.r.Read(p)
 	}
 	return n, s.err
-}
-
-type utf16Reader struct {
-	in    *bufio.Reader
-	order binary.ByteOrder
-	out   bytes.Buffer
-	err   error
-}
-
-func (u *utf16Reader) Read(p []byte) (int, error) {
-	for u.err == nil && u.out.Len() < len(p) {
-		u.err = u.convertRune()
-	}
-	if u.out.Len() == 0 {
-		return 0, u.err
-	}
-	return u.out.Read(p)
-}
-
-func (u *utf16Reader) convertRune() error {
-	b, err := u.in.Peek(4)
-	switch {
-	case len(b) == 0 || (err != nil && !errors.Is(err, io.EOF)):
-		return err
-	case len(b) == 1:
-		return errUTF16
-	}
-	r, size := rune(u.order.Uint16(b)), 2
-	if utf16.IsSurrogate(r) {
-		if len(b) < 4 {
-			return errUTF16
-		}
-		if r, size = utf16.DecodeRune(r, rune(u.order.Uint16(b[2:]))), 4; r == utf8.RuneError {
-			return errUTF16
-		}
-	}
-	u.out.WriteRune(r)
-	_, err = u.in.Discard(size)
-	return err
 }

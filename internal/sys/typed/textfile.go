@@ -2,12 +2,12 @@ package typed
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"unicode/utf16"
+
+	"github.com/kvonce/kvonce/internal/sys/textstream"
 )
 
 // maxSmallFile is far more than a system's whole bundle of CA certificates needs.
@@ -36,32 +36,13 @@ func ReadTextFile(name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	raw, ok := DecodeText(raw)
-	if !ok {
-		return nil, fmt.Errorf("%s is not valid UTF-16; save it as UTF-8", name)
+	decoded, err := io.ReadAll(textstream.Decode(bytes.NewReader(raw)))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	var text []byte
-	for line := range bytes.Lines(raw) { // concatenated files have a mark on several lines
+	for line := range bytes.Lines(decoded) { // concatenated files have a mark on several lines
 		text = append(append(text, bytes.TrimSpace(bytes.TrimPrefix(line, []byte("\ufeff")))...), '\n')
 	}
 	return text, nil
-}
-
-// DecodeText converts UTF-16 with a byte order mark, which Windows PowerShell writes, to UTF-8. It
-// returns other input unchanged, and reports false if that has such a mark but an odd length.
-func DecodeText(raw []byte) (text []byte, ok bool) {
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if len(raw) < 2 || order.Uint16(raw) != '\ufeff' {
-			continue
-		}
-		if len(raw)%2 != 0 {
-			return raw, false
-		}
-		units := make([]uint16, len(raw)/2)
-		for i := range units {
-			units[i] = order.Uint16(raw[2*i:])
-		}
-		return []byte(string(utf16.Decode(units))), true
-	}
-	return raw, true
 }

@@ -18,3 +18,12 @@ func TestFileOfCredentialsHasASizeLimit(t *testing.T) {
 	_, err = ReadTextFile(name)
 	require.ErrorContains(t, err, "exceeds the limit of 4194304 bytes")
 }
+
+func TestTextFileWithMalformedUTF16IsRejected(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "ca.crt")
+	for _, raw := range []string{"\xff\xfea\x00b", "\xff\xfea\x00\x00\xd8"} {
+		require.NoError(t, os.WriteFile(name, []byte(raw), 0o600))
+		_, err := ReadTextFile(name)
+		require.ErrorContains(t, err, name+": the UTF-16 text is malformed", "%q", raw)
+	}
+}

@@ -36,14 +36,12 @@ func TestLatencyPercentilesMatchSortedValues(t *testing.T) {
 	})
 }
 
-func TestLatencyBucketsAreContiguous(t *testing.T) {
-	next := time.Duration(0)
-	for bucket := range latencyBuckets {
-		require.Equal(t, bucket, latencyBucket(next))
-		require.Equal(t, bucket, latencyBucket(bucketUpperBound(bucket)))
-		next = bucketUpperBound(bucket) + 1
-	}
-	require.Equal(t, time.Duration(math.MinInt64), next, "the last bucket must end at the maximum duration")
+func TestLatenciesCoverEveryDuration(t *testing.T) {
+	var l Latencies
+	l.Add(-time.Second)
+	l.Add(math.MaxInt64)
+	require.Zero(t, l.Percentile(500))
+	require.Equal(t, time.Duration(math.MaxInt64), l.Percentile(999))
 }
 
 func TestEmptyLatencyHistogramReportsZero(t *testing.T) {

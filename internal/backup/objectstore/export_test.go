@@ -8,5 +8,5 @@ func SetTransport(s Store, transport *http.Transport) { s.(*bucket).connector.tr
 // Resolved returns the endpoint and region that an S3 store has chosen.
 func Resolved(s Store) (endpoint, region string) {
 	c := s.(*bucket).connector
-	return c.endpoint.String(), c.region
+	return c.endpoint.String(), c.bucketRegion("")
 }

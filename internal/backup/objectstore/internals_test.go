@@ -1,10 +1,14 @@
 package objectstore
 
 import (
+	"net/http"
+	"net/url"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
 	"github.com/stretchr/testify/require"
 )
 
@@ -35,4 +39,21 @@ func TestA100GBObjectFitsIntoEqualPartsOfModestSize(t *testing.T) {
 		require.Equal(t, 16<<20, partSize(parts))
 	}
 	require.Less(t, parts, maxParts)
+}
+
+func TestAWSLooksUpABucketOutsideTheProfilesRegion(t *testing.T) {
+	c := connector{endpoint: &url.URL{Scheme: "https", Host: "s3.amazonaws.com"}}
+	require.Empty(t, c.bucketRegion("eu-west-3"))
+	require.Equal(t, "cn-north-1", c.bucketRegion("cn-north-1"))
+	require.Equal(t, "us-gov-west-1", c.bucketRegion("us-gov-west-1"))
+}
+
+func TestMetadataClientIsBriefAndBypassesAProxy(t *testing.T) {
+	env := map[string]string{"AWS_EC2_METADATA_DISABLED": "TRUE"}
+	finder := credentialFinder{getenv: func(name string) string { return env[name] }}
+	options := finder.metadataOptions(&http.Transport{Proxy: http.ProxyFromEnvironment})
+	require.Equal(t, imds.ClientDisabled, options.ClientEnableState)
+	client := options.HTTPClient.(*http.Client)
+	require.Equal(t, time.Second, client.Timeout)
+	require.Nil(t, client.Transport.(*http.Transport).Proxy)
 }

@@ -38,8 +38,8 @@ func IsURL(location string) bool { return schemePattern.MatchString(location) }
 // parameters endpoint and region. It only parses and validates, and does no I/O.
 func Open(location string) (Store, error) { return OpenWithEnv(location, os.Getenv) }
 
-// OpenWithEnv is like Open, but reads the AWS_ environment variables through getenv. The variables
-// that select the shared AWS files and their profile always come from the process.
+// OpenWithEnv is like Open, but reads the endpoint, region, CA bundle and access key through
+// getenv. The AWS SDK reads the variables of profiles and roles from the process.
 func OpenWithEnv(location string, getenv func(string) string) (Store, error) {
 	if !IsURL(location) {
 		return openDirectory(location)
@@ -124,9 +124,6 @@ func openBucket(u *url.URL, getenv func(string) string) (Store, error) {
 		getenv("AWS_DEFAULT_REGION"))
 	if !regionPattern.MatchString(region) {
 		return nil, errors.New("the region must be a name such as eu-west-1; separate parameters with &")
-	}
-	if !s3utils.IsAmazonEndpoint(*endpoint) { // AWS can look the region up, and most others ignore it
-		region = cmp.Or(region, "us-east-1")
 	}
 	c, err := newConnector(endpoint, region, getenv)
 	if err != nil {

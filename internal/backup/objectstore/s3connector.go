@@ -1,6 +1,7 @@
 package objectstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -8,11 +9,13 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"github.com/kvonce/kvonce/internal/sys/typed"
 )
@@ -33,7 +36,7 @@ const (
 // client is an S3 client with fixed credentials.
 type client struct {
 	*minio.Core
-	keys credentials.Value
+	identity
 }
 
 // connector provides a client with current credentials. It looks them up in one background
@@ -41,9 +44,9 @@ type client struct {
 // contexts.
 type connector struct {
 	endpoint  *url.URL
-	region    string
+	region    string // from the location or the environment; may be empty
 	caBundle  string
-	sources   credentialSources
+	finder    credentialFinder
 	transport *http.Transport // used only by the lookup, which creates it
 
 	mu      sync.Mutex
@@ -63,8 +66,8 @@ func newConnector(endpoint *url.URL, region string, getenv func(string) string) 
 	if _, err := minio.New(endpoint.String(), options); err != nil { // this only validates
 		return nil, fmt.Errorf("invalid endpoint: %w", err)
 	}
-	sources := newCredentialSources(region, getenv)
-	return &connector{endpoint: endpoint, region: region, caBundle: getenv("AWS_CA_BUNDLE"), sources: sources}, nil
+	finder := credentialFinder{region: region, getenv: getenv}
+	return &connector{endpoint: endpoint, region: region, caBundle: getenv("AWS_CA_BUNDLE"), finder: finder}, nil
 }
 
 // connect waits for a lookup only if there are no valid credentials.
@@ -74,7 +77,7 @@ func (c *connector) connect(ctx context.Context) (*client, error) {
 	}
 	c.mu.Lock()
 	current, now := c.current, time.Now()
-	valid := current != nil && (current.keys.Expiration.IsZero() || now.Before(current.keys.Expiration))
+	valid := current != nil && (!current.keys.CanExpire || now.Before(current.keys.Expires))
 	if c.lookup == nil && (!valid || !now.Before(c.renewAt)) {
 		c.lookup = &lookup{done: make(chan struct{})}
 		go c.renew(c.lookup, current)
@@ -100,8 +103,8 @@ func (c *connector) renew(l *lookup, previous *client) {
 	pause := renewalPause
 	if l.err == nil {
 		c.current, pause = l.client, rereadInterval
-		if expiry := l.client.keys.Expiration; !expiry.IsZero() {
-			pause = min(max(time.Until(expiry)/2, renewalPause), roleInterval)
+		if keys := l.client.keys; keys.CanExpire {
+			pause = min(max(time.Until(keys.Expires)/2, renewalPause), roleInterval)
 		}
 	}
 	c.lookup, c.renewAt = nil, time.Now().Add(pause)
@@ -113,25 +116,43 @@ func (c *connector) newClient(previous *client) (_ *client, err error) {
 			return nil, err
 		}
 	}
-	keys, err := c.sources.find(c.transport)
+	found, err := c.finder.find(c.transport)
 	if err != nil {
 		return nil, fmt.Errorf("%w: no credentials: %v", ErrDenied, err)
 	}
-	if previous != nil && previous.keys == keys {
+	if previous != nil && previous.identity == found {
 		return previous, nil // it has cached the bucket's region
 	}
+	keys := found.keys
 	core, err := minio.NewCore(c.endpoint.String(), &minio.Options{
 		Creds:      credentials.NewStaticV4(keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken),
 		Secure:     c.endpoint.Scheme == "https",
 		Transport:  checkedTransport{c.transport},
-		Region:     c.region,
+		Region:     c.bucketRegion(found.profileRegion),
 		MaxRetries: attempts,
 	})
 	if err != nil {
 		return nil, err
 	}
 	core.SetS3EnableDualstack(false) // as in the AWS SDKs, whose host names firewalls expect
-	return &client{core, keys}, nil
+	return &client{core, found}, nil
+}
+
+// bucketRegion returns the region for which requests are signed, or "" if the library looks it up.
+func (c *connector) bucketRegion(profileRegion string) string {
+	if c.region != "" {
+		return c.region
+	}
+	if !s3utils.IsAmazonEndpoint(*c.endpoint) {
+		return cmp.Or(profileRegion, "us-east-1") // Most other stores ignore the region.
+	}
+	// A profile's region is only a default, and the bucket may be elsewhere. AWS's global endpoint
+	// knows where, except for the regions that are separate from it.
+	separate := strings.HasPrefix(profileRegion, "cn-") || strings.HasPrefix(profileRegion, "us-gov-")
+	if separate {
+		return profileRegion
+	}
+	return ""
 }
 
 // newTransport uses HTTP/1.1, where cancelling a stalled request also discards its connection.

@@ -1,114 +1,186 @@
 package objectstore
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
+	"os/exec"
 	"strings"
 	"time"
 
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/endpointcreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
+	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
+	"github.com/aws/aws-sdk-go-v2/service/sts"
+	"github.com/aws/smithy-go/logging"
+
+	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
 const (
-	// metadataTimeout is short, because a host outside a cloud may never get a response.
-	metadataTimeout = 2 * time.Second
-	lookupTimeout   = 15 * time.Second
+	// metadataTimeout limits each request for an instance's role. It is short, because a host
+	// outside a cloud may never get a response.
+	metadataTimeout = time.Second
+	// lookupTimeout limits each request to any other source of credentials.
+	lookupTimeout = 15 * time.Second
+	// globalRegion selects the global endpoint of STS, which issues a role's credentials.
+	globalRegion = "aws-global"
 )
 
-// credentialSources holds the settings that select a source of credentials. The library's own chain
-// hides errors, falls back to anonymous access and ignores AWS_EC2_METADATA_DISABLED.
-type credentialSources struct {
-	static           credentials.Value
-	profile          string
-	webIdentity      credentials.IAM
-	container        credentials.IAM
-	instance         credentials.IAM
-	metadataDisabled bool
+// identity is the result of a lookup of credentials.
+type identity struct {
+	keys aws.Credentials
+	// profileRegion is the region of the AWS profile. It is empty if the profile has none, or if a
+	// region or an access key was set explicitly.
+	profileRegion string
 }
 
-func newCredentialSources(region string, getenv func(string) string) credentialSources {
-	s := credentialSources{
-		static: credentials.Value{
-			AccessKeyID:     getenv("AWS_ACCESS_KEY_ID"),
-			SecretAccessKey: getenv("AWS_SECRET_ACCESS_KEY"),
-			SessionToken:    getenv("AWS_SESSION_TOKEN"),
-		},
-		profile:          getenv("AWS_PROFILE"),
-		metadataDisabled: strings.EqualFold(getenv("AWS_EC2_METADATA_DISABLED"), "true"),
-	}
-	s.webIdentity.Region = region
-	s.webIdentity.Endpoint = cmp.Or(getenv("AWS_ENDPOINT_URL_STS"), getenv("AWS_ENDPOINT_URL"))
-	s.webIdentity.EKSIdentity.TokenFile = getenv("AWS_WEB_IDENTITY_TOKEN_FILE")
-	s.webIdentity.EKSIdentity.RoleARN = getenv("AWS_ROLE_ARN")
-	s.container.Container.CredentialsRelativeURI = getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
-	s.container.Container.CredentialsFullURI = getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI")
-	s.instance.Endpoint = strings.TrimSuffix(getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), "/")
-	return s
+// credentialFinder finds credentials with the AWS SDK, which reads the process's environment.
+type credentialFinder struct {
+	region string // from the location or the environment; may be empty
+	getenv func(string) string
 }
 
-// find returns the credentials of the first source that is configured, in the order of the AWS
-// SDKs. If that source fails, it tries no other.
-func (s credentialSources) find(transport *http.Transport) (credentials.Value, error) {
-	switch id, secret := s.static.AccessKeyID, s.static.SecretAccessKey; {
-	case id != "" && secret != "":
-		return s.static, nil
-	case id != "" || secret != "":
-		return credentials.Value{}, errors.New("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither")
-	case s.webIdentity.EKSIdentity.TokenFile != "":
-		return retrieve("AWS_WEB_IDENTITY_TOKEN_FILE", &s.webIdentity, transport, lookupTimeout)
+// find returns the credentials of the first source that is configured. If that source fails, it
+// tries no other. Every call reads the files again, so that an operator can replace them.
+func (f credentialFinder) find(transport *http.Transport) (identity, error) {
+	static := aws.Credentials{
+		AccessKeyID:     f.getenv("AWS_ACCESS_KEY_ID"),
+		SecretAccessKey: f.getenv("AWS_SECRET_ACCESS_KEY"),
+		SessionToken:    f.getenv("AWS_SESSION_TOKEN"),
 	}
-	value, err := retrieve("the shared AWS files", &sharedFiles{}, transport, lookupTimeout)
-	if err == nil || s.profile != "" || !errors.Is(err, errNoKeys) {
-		return value, err
+	if static.HasKeys() { // An unrelated profile must not affect these keys.
+		return identity{keys: static}, nil
 	}
-	direct := transport.Clone()
-	direct.Proxy, direct.DisableKeepAlives = nil, true // these services are local to the host
-	if c := s.container.Container; c.CredentialsRelativeURI != "" || c.CredentialsFullURI != "" {
-		return retrieve("the container's role", &s.container, direct, lookupTimeout)
+	if static.AccessKeyID != "" || static.SecretAccessKey != "" { // The SDK would use another identity.
+		return identity{}, errors.New("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither")
 	}
-	err = errors.New("AWS_EC2_METADATA_DISABLED rules out an instance role")
-	if !s.metadataDisabled {
-		if value, err = retrieve("the instance's role", &s.instance, direct, metadataTimeout); err == nil {
-			return value, nil
+
+	ctx := context.Background() // The SDK does not pass a deadline on, so each request has a timeout.
+	loaded, err := f.loadConfig(ctx, transport)
+	if err != nil {
+		return identity{}, fmt.Errorf("invalid AWS configuration: %w", err)
+	}
+	keys, err := loaded.Credentials.Retrieve(ctx)
+	if err != nil {
+		return identity{}, explainLookup(loaded.Credentials, err)
+	}
+	if !keys.HasKeys() {
+		return identity{}, fmt.Errorf("%s returned no access key", keys.Source)
+	}
+	found := identity{keys: keys}
+	if f.region == "" && loaded.Region != globalRegion {
+		found.profileRegion = loaded.Region
+	}
+	return found, nil
+}
+
+func (f credentialFinder) loadConfig(ctx context.Context, transport *http.Transport) (aws.Config, error) {
+	options := append(f.networkOptions(transport), f.roleEndpointOptions()...)
+	options = append(options, config.WithRegion(f.region), config.WithDefaultRegion(globalRegion))
+	if name := f.getenv("AWS_CA_BUNDLE"); name != "" { // The SDK cannot read UTF-16.
+		bundle, err := typed.ReadTextFile(name)
+		if err != nil {
+			return aws.Config{}, err
 		}
+		options = append(options, config.WithCustomCABundle(bytes.NewReader(bundle)))
 	}
-	return value, fmt.Errorf("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use a profile or a role (%v)", err)
+	tokenFile := f.getenv("AWS_WEB_IDENTITY_TOKEN_FILE")
+	if tokenFile == "" || f.getenv("AWS_ROLE_ARN") != "" {
+		return config.LoadDefaultConfig(ctx, options...)
+	}
+
+	// A store other than AWS may accept a web identity without a role, but the SDK's search does not.
+	options = append(options, config.WithCredentialsProvider(aws.AnonymousCredentials{}))
+	loaded, err := config.LoadDefaultConfig(ctx, options...)
+	if err != nil {
+		return aws.Config{}, err
+	}
+	token := stscreds.IdentityTokenFile(tokenFile)
+	loaded.Credentials = stscreds.NewWebIdentityRoleProvider(sts.NewFromConfig(loaded), "", token)
+	return loaded, nil
 }
 
-var errNoKeys = errors.New("no access key was found")
-
-func retrieve(source string, p credentials.Provider, transport http.RoundTripper, limit time.Duration) (credentials.Value, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	client := &http.Client{Transport: transport}
-	value, err := p.RetrieveWithCredContext(&credentials.CredContext{Client: client, Context: ctx})
-	if err == nil && (value.AccessKeyID == "" || value.SecretAccessKey == "") {
-		err = errNoKeys
+// networkOptions makes the SDK send each request once, because the connector repeats a lookup.
+func (f credentialFinder) networkOptions(transport *http.Transport) []func(*config.LoadOptions) error {
+	remote := awshttp.NewBuildableClient().WithTimeout(lookupTimeout).WithTransportOptions(func(t *http.Transport) {
+		t.DialContext = transport.DialContext
+		t.DisableKeepAlives = true
+	})
+	return []func(*config.LoadOptions) error{
+		config.WithHTTPClient(remote),
+		config.WithRetryer(func() aws.Retryer { return aws.NopRetryer{} }),
+		config.WithDefaultsMode(aws.DefaultsModeLegacy), // The other modes replace the dialer.
+		config.WithLogger(logging.Nop{}),
+		config.WithEndpointCredentialOptions(func(o *endpointcreds.Options) {
+			o.HTTPClient = localClient(transport, lookupTimeout)
+		}),
+		config.WithEC2RoleCredentialOptions(func(o *ec2rolecreds.Options) {
+			o.Client = imds.New(f.metadataOptions(transport))
+		}),
 	}
-	return value, failure("from", source, err)
 }
 
-// sharedFiles reads ~/.aws/credentials and ~/.aws/config, and tells absent files from broken ones.
-type sharedFiles struct{ credentials.FileAWSCredentials }
+// roleEndpointOptions directs requests for a role to the endpoint in the environment. The SDK creates
+// its client for them before it reads AWS_ENDPOINT_URL, and would send another store's token to AWS.
+func (f credentialFinder) roleEndpointOptions() []func(*config.LoadOptions) error {
+	endpoint := cmp.Or(f.getenv("AWS_ENDPOINT_URL_STS"), f.getenv("AWS_ENDPOINT_URL"))
+	if endpoint == "" {
+		return nil
+	}
+	setEndpoint := func(o *sts.Options) { o.BaseEndpoint = &endpoint }
+	return []func(*config.LoadOptions) error{
+		config.WithAssumeRoleCredentialOptions(func(o *stscreds.AssumeRoleOptions) {
+			if client, ok := o.Client.(*sts.Client); ok {
+				o.Client = sts.New(client.Options(), setEndpoint)
+			}
+		}),
+		config.WithWebIdentityRoleCredentialOptions(func(o *stscreds.WebIdentityRoleOptions) {
+			if client, ok := o.Client.(*sts.Client); ok {
+				o.Client = sts.New(client.Options(), setEndpoint)
+			}
+		}),
+	}
+}
 
-func (f *sharedFiles) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
-	value, err := f.FileAWSCredentials.RetrieveWithCredContext(cc)
-	if err == nil {
-		return value, nil
+func (f credentialFinder) metadataOptions(transport *http.Transport) imds.Options {
+	options := imds.Options{
+		Endpoint:   f.getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"),
+		HTTPClient: localClient(transport, metadataTimeout),
+		Retryer:    aws.NopRetryer{},
 	}
-	// A service often has no home directory, or may not enter it.
-	text := err.Error()
-	file, ok := err.(*fs.PathError) // a wrapped one is about another file, such as an SSO token
-	if (ok && file.Op == "open") || strings.HasPrefix(text, "section ") || strings.HasSuffix(text, " is not defined") {
-		return value, fmt.Errorf("%w: %s", errNoKeys, text)
+	if strings.EqualFold(f.getenv("AWS_EC2_METADATA_DISABLED"), "true") {
+		options.ClientEnableState = imds.ClientDisabled
 	}
-	// The parser quotes a malformed line, which may hold the secret.
-	if i := strings.IndexAny(text, `:"'`); i >= 0 {
-		text = text[:i]
+	return options
+}
+
+// localClient returns a client for a service of this host, which a proxy cannot reach.
+func localClient(transport *http.Transport, timeout time.Duration) *http.Client {
+	direct := transport.Clone()
+	direct.Proxy = nil
+	direct.DisableKeepAlives = true
+	return &http.Client{Transport: direct, Timeout: timeout}
+}
+
+// explainLookup returns the error to report for a provider that has failed.
+func explainLookup(provider aws.CredentialsProvider, err error) error {
+	_, fromProcess := errors.AsType[*processcreds.ProviderError](err)
+	_, processFailed := errors.AsType[*exec.ExitError](err)
+	if fromProcess && !processFailed { // The SDK quotes malformed output, which may hold the secret.
+		return errors.New("the profile's credential_process returned no valid credentials; check its output")
 	}
-	return value, errors.New(text)
+	nothingConfigured := aws.IsCredentialsProvider(provider, (*ec2rolecreds.Provider)(nil))
+	if nothingConfigured {
+		return fmt.Errorf("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use a profile or a role (%w)", err)
+	}
+	return err
 }

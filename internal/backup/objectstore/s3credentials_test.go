@@ -2,8 +2,10 @@ package objectstore_test
 
 import (
 	"context"
+	"encoding/pem"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,27 +19,36 @@ import (
 	"github.com/kvonce/kvonce/internal/backup/objectstore"
 )
 
-// Settings that select a source of credentials. All of them point to the mock.
+// Settings that select a source of credentials. All of them point to the mock. No test enables the
+// lookup of instance metadata, because it could find the role of the machine that runs the tests.
 var (
-	noKeys        = []string{"AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY=", "AWS_EC2_METADATA_SERVICE_ENDPOINT=" + mockEndpoint}
-	withInstance  = append([]string{"AWS_EC2_METADATA_DISABLED=false"}, noKeys...)
+	noKeys        = []string{"AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY="}
 	withContainer = append([]string{"AWS_CONTAINER_CREDENTIALS_FULL_URI=" + mockEndpoint + "/container"}, noKeys...)
 )
+
+const profileKeys = "aws_access_key_id = profile\naws_secret_access_key = s\n"
 
 // serveRoles issues credentials for an hour, whose access key names their source.
 func serveRoles(w http.ResponseWriter, r *http.Request, _ int) {
 	expiry := time.Now().Add(time.Hour).UTC().Format(time.RFC3339)
-	switch path := r.URL.Path; {
-	case path == "/":
-		fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/">
-			<AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>s</SecretAccessKey>
-			<Expiration>%s</Expiration></Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`,
-			r.FormValue("WebIdentityToken"), expiry)
-	case strings.HasSuffix(path, "/security-credentials/"):
-		fmt.Fprint(w, "instance")
-	case strings.HasSuffix(path, "/instance") || path == "/container":
-		fmt.Fprintf(w, `{"Code": "Success", "AccessKeyId": %q, "SecretAccessKey": "s", "Expiration": %q}`, filepath.Base(path), expiry)
+	switch path := r.URL.Path; path {
+	case "/":
+		fmt.Fprintf(w, `<%[1]sResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><%[1]sResult><Credentials>
+			<AccessKeyId>%s</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken>
+			<Expiration>%s</Expiration></Credentials></%[1]sResult></%[1]sResponse>`,
+			r.FormValue("Action"), r.FormValue("WebIdentityToken")+r.FormValue("RoleArn"), expiry)
+	case "/container", "/replaced":
+		fmt.Fprintf(w, `{"AccessKeyId": %q, "SecretAccessKey": "s", "Expiration": %q}`, path[1:], expiry)
 	}
+}
+
+// signer returns the access key and the region with which a request was signed.
+func signer(r *http.Request) (key, region string) {
+	_, credential, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
+	if scope := strings.Split(credential, "/"); len(scope) > 2 {
+		return scope[0], scope[2]
+	}
+	return "", ""
 }
 
 // accessKeyUsed stores an object, and returns the access key that signed the request.
@@ -45,8 +56,9 @@ func accessKeyUsed(t *testing.T, m *mock) (key string) {
 	put(t, m, "object")
 	synctest.Wait()
 	for _, r := range m.received() {
-		if _, rest, ok := strings.Cut(r.Header.Get("Authorization"), "Credential="); ok {
-			key, _, _ = strings.Cut(rest, "/")
+		require.Equal(t, mockEndpoint, "http://"+r.Host)
+		if r.Method == http.MethodPut {
+			key, _ = signer(r)
 		}
 	}
 	return key
@@ -61,14 +73,60 @@ func writeFile(t *testing.T, content string) string {
 func TestCredentialsComeFromTheEnvironmentOrARole(t *testing.T) {
 	t.Setenv("AWS_CONFIG_FILE", filepath.Join(t.TempDir(), "missing"))
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", filepath.Join(t.TempDir(), "missing"))
+	webIdentity := append([]string{"AWS_WEB_IDENTITY_TOKEN_FILE=" + writeFile(t, "web")}, noKeys...)
 	for want, env := range map[string][]string{
-		"static":    {"AWS_ACCESS_KEY_ID=static\n"},
-		"web":       append([]string{"AWS_WEB_IDENTITY_TOKEN_FILE=" + writeFile(t, "web"), "AWS_ROLE_ARN=role"}, noKeys...),
+		"static":    {"AWS_ACCESS_KEY_ID=static\n", "AWS_PROFILE=missing"},
+		"web-role":  append([]string{"AWS_ROLE_ARN=-role", "AWS_REGION="}, webIdentity...),
+		"web":       webIdentity,
 		"container": withContainer,
-		"instance":  withInstance,
 	} {
 		synctest.Test(t, func(t *testing.T) { require.Equal(t, want, accessKeyUsed(t, newMock(t, serveRoles, env...))) })
 	}
+}
+
+func TestProfileAssumesItsRoleInItsRegion(t *testing.T) {
+	const profiles = "[profile backup]\nrole_arn = role\nsource_profile = base\nregion = eu-west-3\n[profile base]\n"
+	t.Setenv("AWS_CONFIG_FILE", writeFile(t, profiles+profileKeys))
+	synctest.Test(t, func(t *testing.T) {
+		m := newMock(t, serveRoles, append([]string{"AWS_PROFILE=backup", "AWS_REGION="}, noKeys...)...)
+		put(t, m, "object")
+		var signers []string
+		for _, r := range m.received() {
+			key, region := signer(r)
+			signers = append(signers, key+" "+region)
+		}
+		require.Equal(t, []string{"profile eu-west-3", "role eu-west-3"}, signers)
+	})
+}
+
+func TestProfileDoesNotOverrideTheEnvironment(t *testing.T) {
+	const profile = "[default]\nregion = eu-west-3\nendpoint_url = http://127.0.0.1:2\n"
+	t.Setenv("AWS_CONFIG_FILE", writeFile(t, profile+profileKeys))
+	for want, env := range map[string][]string{
+		"profile eu-north-1": append([]string{"AWS_REGION=eu-north-1"}, noKeys...),
+		"static us-east-1":   {"AWS_ACCESS_KEY_ID=static", "AWS_REGION="},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMock(t, serveRoles, env...)
+			put(t, m, "object")
+			request := m.received()[0]
+			key, region := signer(request)
+			require.Equal(t, want, key+" "+region)
+			require.Equal(t, mockEndpoint, "http://"+request.Host)
+		})
+	}
+}
+
+// The SDK would read the bundle itself, and reject UTF-16.
+func TestRoleWorksWithACABundleFromWindows(t *testing.T) {
+	server := httptest.NewTLSServer(nil)
+	server.Close()
+	bundle := []byte("\xff\xfe")
+	for _, b := range pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}) {
+		bundle = append(bundle, b, 0)
+	}
+	env := append([]string{"AWS_CA_BUNDLE=" + writeFile(t, string(bundle))}, withContainer...)
+	synctest.Test(t, func(t *testing.T) { require.Equal(t, "container", accessKeyUsed(t, newMock(t, serveRoles, env...))) })
 }
 
 func TestProfileIsReadAgainAfterRotation(t *testing.T) {
@@ -93,9 +151,14 @@ func TestNoRequestIsSentWithoutCredentials(t *testing.T) {
 	}{
 		{"", "AWS_EC2_METADATA_DISABLED", noKeys},
 		{"", "set both", []string{"AWS_SECRET_ACCESS_KEY="}},
-		{"", "no access key was found", append([]string{"AWS_PROFILE=missing"}, withInstance...)},
-		{"", "AWS_WEB_IDENTITY_TOKEN_FILE", append([]string{"AWS_WEB_IDENTITY_TOKEN_FILE=missing"}, withInstance...)},
-		{"[default]\naws_secret_access_key hunter2\n", "shared AWS files", withInstance},
+		{"", "profile, missing", append([]string{"AWS_PROFILE=missing"}, withContainer...)},
+		{"", "no-token", append([]string{"AWS_WEB_IDENTITY_TOKEN_FILE=no-token"}, withContainer...)},
+		{"[default]\naws_secret_access_key = hunter2\n", "partial credentials", withContainer},
+		{"[default]\nrole_arn = role\nsource_profile = missing\n", "assume role role", withContainer},
+		{"[default]\ncredential_process = exit 3\n", "exit status 3", withContainer},
+		{"[default]\ncredential_process = echo hunter2\n", "credential_process", withContainer},
+		{"[default]\nrole_arn = role\nsource_profile = base\n[base]\ncredential_process = echo hunter2\n",
+			"credential_process", withContainer},
 	} {
 		t.Setenv("AWS_SHARED_CREDENTIALS_FILE", writeFile(t, c.file))
 		synctest.Test(t, func(t *testing.T) {
@@ -109,9 +172,9 @@ func TestNoRequestIsSentWithoutCredentials(t *testing.T) {
 	}
 }
 
-func TestHungMetadataServiceDelaysOperationsBriefly(t *testing.T) {
+func TestHungCredentialServiceDelaysOperationsForALimitedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMock(t, func(_ http.ResponseWriter, r *http.Request, _ int) { <-r.Context().Done() }, withInstance...)
+		m := newMock(t, func(_ http.ResponseWriter, r *http.Request, _ int) { <-r.Context().Done() }, withContainer...)
 		began := time.Now()
 		for name, operation := range operations(m) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
@@ -120,7 +183,7 @@ func TestHungMetadataServiceDelaysOperationsBriefly(t *testing.T) {
 		}
 		require.Len(t, m.received(), 1, "the operations share one lookup")
 		require.ErrorIs(t, operations(m)["Get"](t.Context()), objectstore.ErrDenied)
-		require.Equal(t, 2*time.Second, time.Since(began))
+		require.Equal(t, 15*time.Second, time.Since(began))
 	})
 }
 
@@ -128,14 +191,14 @@ func TestAReplacedRoleIsNoticedLongBeforeItsCredentialsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMock(t, func(w http.ResponseWriter, r *http.Request, n int) {
 			if n > 1 && r.URL.Path == "/container" {
-				r.URL.Path = "/instance"
+				r.URL.Path = "/replaced"
 			}
 			serveRoles(w, r, n)
 		}, withContainer...)
 		require.Equal(t, "container", accessKeyUsed(t, m))
 		time.Sleep(5 * time.Minute)
 		accessKeyUsed(t, m) // starts the lookup
-		require.Equal(t, "instance", accessKeyUsed(t, m))
+		require.Equal(t, "replaced", accessKeyUsed(t, m))
 	})
 }
 

@@ -20,7 +20,8 @@ import (
 
 const mockEndpoint = "http://127.0.0.1:1"
 
-// TestMain hides the developer's AWS settings from the library, which reads some of them itself.
+// TestMain hides the developer's AWS settings from the libraries, and disables the lookup of
+// instance metadata.
 func TestMain(m *testing.M) {
 	for _, setting := range s3server.Env(mockEndpoint) {
 		name, value, _ := strings.Cut(setting, "=")
@@ -42,6 +43,10 @@ type mock struct {
 
 // newMock returns a store that sends every request to handle, with the request's number from 1.
 func newMock(t *testing.T, handle func(w http.ResponseWriter, r *http.Request, n int), env ...string) *mock {
+	for _, setting := range env {
+		name, value, _ := strings.Cut(setting, "=")
+		t.Setenv(name, value) // for the AWS SDK
+	}
 	s, err := objectstore.OpenWithEnv("s3://bucket/p", s3server.Getenv(append(s3server.Env(mockEndpoint), env...)))
 	require.NoError(t, err)
 	m := &mock{Store: s, conns: make(chan net.Conn, 100)}

@@ -18,7 +18,7 @@ func TestBrokerLibraryIsLinkedOnlyByItsAdapter(t *testing.T) {
 		"broker/kvnats":       "github.com/nats-io/",
 		"broker/kvrabbitmq":   "github.com/rabbitmq/",
 		"broker/kvservicebus": "github.com/Azure/",
-		"broker/kvsqs":        "github.com/aws/",
+		"broker/kvsqs":        "github.com/aws/aws-sdk-go-v2/service/sqs",
 	}
 	args := []string{"list", "-f", "{{.ImportPath}} {{.Deps}}", module + "client/...", module + "cmd/..."}
 	for adapter := range libraries {
@@ -31,6 +31,10 @@ func TestBrokerLibraryIsLinkedOnlyByItsAdapter(t *testing.T) {
 		name, dependencies, _ := strings.Cut(line, " ")
 		for adapter, library := range libraries {
 			assert.Equal(t, name == module+adapter, strings.Contains(dependencies, library), "%s and %s", name, library)
+		}
+		// The node finds its backup's credentials with the rest of that SDK.
+		if name != module+"broker/kvsqs" && name != module+"cmd/kvnode" {
+			assert.NotContains(t, dependencies, "github.com/aws/", name)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func grantsMonitor(c access.Change) bool {
 	return slices.ContainsFunc(c.Role.Grants, func(g access.Grant) bool { return g.Right == access.Monitor })
 }
 
-func (s *State) setAccess(changes []access.Change) *Answer {
+func (s *State) setAccess(changes []access.Change) *Response {
 	if i := slices.IndexFunc(changes, grantsMonitor); i >= 0 && s.Level() < monitorLevel {
 		// Older versions do not know this permission. Substitute an invalid grant, so that the
 		// command fails as it does on those versions: at this change, unless an earlier change
@@ -68,7 +68,7 @@ func (s *State) setAccess(changes []access.Change) *Answer {
 	old := s.access
 	s.oldAccess = &old
 	s.access = newAccessState(next)
-	return &Answer{Succeeded: true}
+	return &Response{Succeeded: true}
 }
 
 // hasWrongKeyOwner reports whether a new Idempotency-Key would be recorded in the wrong namespace.

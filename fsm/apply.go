@@ -21,15 +21,15 @@ type Result struct {
 	Retry bool
 	// decoded is the decoded form of Bytes. It is set if the command has just run, so that the node
 	// can respond without decoding Bytes.
-	decoded *Answer
+	decoded *Response
 }
 
-// Answer returns a command's response, or nil if there is none. Do not modify its byte slices.
-func (r *Result) Answer() (*Answer, error) {
+// Response returns a command's response, or nil if there is none. Do not modify its byte slices.
+func (r *Result) Response() (*Response, error) {
 	if r.decoded != nil || r.Bytes == nil {
 		return r.decoded, nil
 	}
-	return DecodeAnswer(r.Bytes)
+	return DecodeResponse(r.Bytes)
 }
 
 // PoisonError reports an undecodable entry. Every node gets the same error and skips the entry.
@@ -249,7 +249,7 @@ func (a *applier) unregistered(command []byte) {
 	pending := a.evaluate(0, nil, command)
 	outcome, response := pending.Evaluate()
 	// Apply the same response size limit as for a registered client.
-	if limit := a.limits.MaxAnswer(); registry.AnswerOverhead+uint64(len(response)) > limit {
+	if limit := a.limits.MaxResponse(); registry.ResponseOverhead+uint64(len(response)) > limit {
 		pending.Discard()
 		a.add(registry.Decision{Code: registry.AnswerTooLarge, Outcome: registry.NotApplied, Limit: limit})
 		return

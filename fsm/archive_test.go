@@ -23,7 +23,7 @@ func processFor(scope inbox.Scope, consumer, key string, resultBytes int) *Comma
 	return message(c)
 }
 
-func requireFull(t *testing.T, a *Answer, setting string) {
+func requireFull(t *testing.T, a *Response, setting string) {
 	t.Helper()
 	require.Equal(t, InboxFailure+Failure(inbox.Full), a.Failure)
 	require.Equal(t, setting, a.Detail)
@@ -58,7 +58,7 @@ func TestFullConsumerQuotaDoesNotBlockOtherConsumers(t *testing.T) {
 
 func TestMemoryQuotaExcludesFinishedMessages(t *testing.T) {
 	w := worldAtLevel3(t, Change{InboxMemoryBytes, mib})
-	begin := func(i int) *Answer { return w.run(message(messageCall(inbox.Begin, fmt.Sprintf("%04000d", i), ""))) }
+	begin := func(i int) *Response { return w.run(message(messageCall(inbox.Begin, fmt.Sprintf("%04000d", i), ""))) }
 	first, open := begin(0), 1
 	for ; begin(open).Failure == NoFailure; open++ {
 		require.LessOrEqual(t, w.s.Inbox().MemoryBytes(), uint64(mib))

@@ -178,7 +178,7 @@ func entityOf(call []byte) entity {
 func (e *evaluation) responseSpace() uint64 {
 	limits := e.state.settings.limits()
 	if e.client == nil {
-		return min(e.entrySpace, limits.MaxAnswer()-registry.AnswerOverhead)
+		return min(e.entrySpace, limits.MaxResponse()-registry.ResponseOverhead)
 	}
 	return min(e.entrySpace, e.client.ResponseSpace(limits, e.seq))
 }

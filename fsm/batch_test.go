@@ -46,7 +46,7 @@ func drawCalls(t *rapid.T) []*Command {
 	}), 1, 8).Draw(t, "calls")
 }
 
-func countRun(a *Answer) (n int) {
+func countRun(a *Response) (n int) {
 	for _, response := range a.Batch {
 		n += min(len(response), 1)
 	}
@@ -91,12 +91,12 @@ func TestLaterCallsDoNotOverwriteEarlierResponses(t *testing.T) {
 	}
 	want, first := plain.apply(&txns), w.run(batchOf(calls...))
 	require.Equal(t, plain.events(), w.events())
-	for _, batch := range []*Answer{first, w.run(batchOf(calls...))} { // the second holds stored responses
+	for _, batch := range []*Response{first, w.run(batchOf(calls...))} { // the second holds stored responses
 		for i := range want {
-			got, err := DecodeAnswer(batch.Batch[i])
+			got, err := DecodeResponse(batch.Batch[i])
 			require.NoError(t, err)
 			got.Inbox = nil
-			original, err := want[i].Answer()
+			original, err := want[i].Response()
 			require.NoError(t, err)
 			require.Equal(t, original.Encode(), got.Encode(), "call %d", i)
 		}
@@ -150,7 +150,7 @@ func TestBatchReportsEveryCommittedMessageAtTheResponseQuotas(t *testing.T) {
 		}
 	}
 	require.Positive(t, rejected)
-	require.Greater(t, w.s.clients.AnswerBytes(), uint64(mib))
+	require.Greater(t, w.s.clients.ResponseBytes(), uint64(mib))
 }
 
 func TestBatchesStayWithinTheEntrysResponseBudget(t *testing.T) {
@@ -252,11 +252,11 @@ func completeWith(fence uint64, key string, then ...Op) *Command {
 }
 
 // statusesOf returns the status of each call of a batch, or 0 for a call that did not run.
-func statusesOf(t *testing.T, batch *Answer) []inbox.Status {
+func statusesOf(t *testing.T, batch *Response) []inbox.Status {
 	statuses := make([]inbox.Status, len(batch.Batch))
 	for i, encoded := range batch.Batch {
 		if len(encoded) > 0 {
-			response, err := DecodeAnswer(encoded)
+			response, err := DecodeResponse(encoded)
 			require.NoError(t, err)
 			statuses[i] = response.Inbox.Status
 		}

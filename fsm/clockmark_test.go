@@ -22,7 +22,7 @@ func newClockWorld(t *testing.T, lease, span uint64) clockWorld {
 }
 
 // lead runs a command in an entry from a leader whose clock is ahead by the given amount.
-func (w *clockWorld) lead(ahead uint64, c *Command) *Answer {
+func (w *clockWorld) lead(ahead uint64, c *Command) *Response {
 	r := w.apply(&Entry{Wall: w.real + ahead, Items: []Item{{Kind: ItemUnregistered, Command: c.Encode()}}})
 	w.time = w.s.time // a step of the wall clock advances cluster time by 1 ms
 	return responseOf(w.t, r[0])
@@ -33,7 +33,7 @@ func (w *clockWorld) tick(ahead uint64) {
 	w.apply(&Entry{Wall: w.real + ahead})
 }
 
-func (w *clockWorld) begin(ahead uint64, key string) *Answer {
+func (w *clockWorld) begin(ahead uint64, key string) *Response {
 	c := messageCall(inbox.Begin, key, "")
 	c.Owner[1], c.Lease, c.External, c.Span = byte(w.s.index), w.lease, true, w.span
 	return w.lead(ahead, message(c))
@@ -45,7 +45,9 @@ func (w *clockWorld) withGrant(kind inbox.Kind, key string, fence uint64) inbox.
 	return w.lead(0, message(c)).Inbox.Status
 }
 
-func (w *clockWorld) reset() *Answer { return w.lead(0, &Command{Kind: ResetClockMark, Wall: w.real}) }
+func (w *clockWorld) reset() *Response {
+	return w.lead(0, &Command{Kind: ResetClockMark, Wall: w.real})
+}
 
 func (w *clockWorld) record(key string) *inbox.Record {
 	r, _ := w.s.Inbox().Get(inbox.Key{ConsumerKey: inbox.ConsumerKey{Name: "payments"}, Message: key})
@@ -108,7 +110,7 @@ func (m clockModel) step(format string, args ...any) *clockModel {
 	return &m
 }
 
-func granted(a *Answer) bool { return a.Inbox != nil && a.Inbox.Status == inbox.Granted }
+func granted(a *Response) bool { return a.Inbox != nil && a.Inbox.Status == inbox.Granted }
 
 func (m *clockModel) deliver(ahead uint64) *clockModel {
 	if a := m.begin(ahead, "m"); granted(a) {

@@ -223,14 +223,14 @@ func FuzzDecodeCommand(f *testing.F) {
 	})
 }
 
-func FuzzDecodeAnswer(f *testing.F) {
-	f.Add((&Answer{Revision: 1, Succeeded: true, Ops: []OpResult{{Keys: []KeyValue{{Key: []byte("k")}}, Page: true}}}).Encode())
+func FuzzDecodeResponse(f *testing.F) {
+	f.Add((&Response{Revision: 1, Succeeded: true, Ops: []OpResult{{Keys: []KeyValue{{Key: []byte("k")}}, Page: true}}}).Encode())
 	f.Add(failed(KeyTooLong, 5, "key").Encode())
 	f.Add(failed(InboxFailure+Failure(inbox.Full), 5, "inbox_records").Encode())
-	f.Add((&Answer{Revision: 1, Succeeded: true, Inbox: &inbox.Answer{Status: inbox.Duplicate, Result: []byte("r")}}).Encode())
-	f.Add((&Answer{Failure: NotANumber, Detail: "value", Inbox: &inbox.Answer{Status: inbox.Duplicate}}).Encode())
+	f.Add((&Response{Revision: 1, Succeeded: true, Inbox: &inbox.Response{Status: inbox.Duplicate, Result: []byte("r")}}).Encode())
+	f.Add((&Response{Failure: NotANumber, Detail: "value", Inbox: &inbox.Response{Status: inbox.Duplicate}}).Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if a, err := DecodeAnswer(b); err == nil {
+		if a, err := DecodeResponse(b); err == nil {
 			require.Equal(t, b, a.Encode())
 		}
 	})

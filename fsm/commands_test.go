@@ -13,7 +13,7 @@ import (
 func TestBasicCommandsReturnExpectedResults(t *testing.T) {
 	w := newWorld(t)
 	a := w.run(opCommand(put("k", "one")))
-	require.Equal(t, &Answer{Revision: 1, Succeeded: true, Ops: []OpResult{{}}}, a)
+	require.Equal(t, &Response{Revision: 1, Succeeded: true, Ops: []OpResult{{}}}, a)
 	a = w.run(opCommand(Op{Kind: Put, Key: []byte("k"), Value: []byte("two"), Previous: true}))
 	require.Equal(t, []KeyValue{{Key: []byte("k"), Value: []byte("one"), CreateRevision: 1, ModRevision: 1, Version: 1}}, a.Ops[0].Keys)
 	kv, _ := w.s.Read([]byte("k"))

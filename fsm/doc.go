@@ -15,7 +15,7 @@
 //   - [ItemUnregistered], which holds a command that bypasses the registry.
 //
 // Apply returns one [Result] for each keepalive, request or other item. For a command,
-// [Result.Answer] returns the response. Reads, such as [State.Read], do not go through the log.
+// [Result.Response] returns the response. Reads, such as [State.Read], do not go through the log.
 //
 // # The path of a request
 //

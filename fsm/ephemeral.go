@@ -126,7 +126,7 @@ func (k *keyspace) removeAllOwned(now uint64) {
 }
 
 // putEphemeral writes a key that belongs to the client whose request is being evaluated.
-func (s *State) putEphemeral(key string, old *record, value []byte) *Answer {
+func (s *State) putEphemeral(key string, old *record, value []byte) *Response {
 	if s.caller == 0 {
 		return failed(InvalidCommand, 0, "ephemeral")
 	}

@@ -31,7 +31,9 @@ func (o *owner) closing() *Entry {
 	return &Entry{Items: []Item{{Kind: ItemClose, Close: Close{Client: o.id, Verifier: verifierOf(o.n), First: o.last + 1}}}}
 }
 
-func (o *owner) do(ops ...Op) *Answer { return responseOf(o.w.t, o.w.apply(o.entry(txnOf(ops...)))[0]) }
+func (o *owner) do(ops ...Op) *Response {
+	return responseOf(o.w.t, o.w.apply(o.entry(txnOf(ops...)))[0])
+}
 
 func ephemeral(key, value string) Op {
 	return Op{Kind: PutEphemeral, Key: []byte(key), Value: []byte(value)}

@@ -20,7 +20,7 @@ type evaluation struct {
 	hasFingerprint bool
 	// The response of a successful command. It is nil for inbox calls, because their responses
 	// alias the workspace.
-	decoded *Answer
+	decoded *Response
 
 	// These fields determine the space for the response of a batch.
 	client     *registry.OpenClient // nil for an unregistered command
@@ -58,7 +58,7 @@ func (e *evaluation) Evaluate() (registry.Outcome, []byte) {
 
 // encodeResponse returns the canonical encoding of a response. The returned slice has no spare
 // capacity, because many responses are retained for a long time.
-func (s *State) encodeResponse(response *Answer) []byte {
+func (s *State) encodeResponse(response *Response) []byte {
 	s.scratch = response.append(s.scratch[:0])
 	return clone(s.scratch)
 }
@@ -94,7 +94,7 @@ func (e *evaluation) Discard() {
 
 // evaluate runs a command. Its effects remain pending in the state until they are kept or
 // discarded.
-func (s *State) evaluate(encoded []byte) *Answer {
+func (s *State) evaluate(encoded []byte) *Response {
 	command, err := s.decode(encoded)
 	limit := s.settings[MaxRequestBytes]
 	tooLarge := uint64(len(encoded)) > limit
@@ -115,7 +115,7 @@ func (s *State) evaluate(encoded []byte) *Answer {
 }
 
 // run runs a command that is not an inbox call and enforces the key space quota.
-func (s *State) run(command *Command) *Answer {
+func (s *State) run(command *Command) *Response {
 	sizeBefore := s.keys.keys.Size()
 	response := s.dispatch(command)
 	return s.enforceKeySpaceQuota(sizeBefore, response)
@@ -123,7 +123,7 @@ func (s *State) run(command *Command) *Answer {
 
 // enforceKeySpaceQuota fails the command if it grew the key space beyond its quota. Otherwise it
 // sets the revision of the response and returns it.
-func (s *State) enforceKeySpaceQuota(sizeBefore uint64, response *Answer) *Answer {
+func (s *State) enforceKeySpaceQuota(sizeBefore uint64, response *Response) *Response {
 	if response.Failure != NoFailure {
 		return response
 	}
@@ -140,10 +140,10 @@ func (s *State) enforceKeySpaceQuota(sizeBefore uint64, response *Answer) *Answe
 	return response
 }
 
-func (s *State) dispatch(command *Command) *Answer {
+func (s *State) dispatch(command *Command) *Response {
 	switch command.Kind {
 	case Transaction:
-		return s.txn(&command.Txn, new(Answer))
+		return s.txn(&command.Txn, new(Response))
 	case SetSettings:
 		return s.setSettings(command.Changes)
 	case SetAccess:
@@ -155,10 +155,10 @@ func (s *State) dispatch(command *Command) *Answer {
 }
 
 // singleOp runs an operation that is not part of a transaction.
-func (s *State) singleOp(op *Op) *Answer {
+func (s *State) singleOp(op *Op) *Response {
 	// One allocation holds both the response and its only result.
 	memory := new(struct {
-		response Answer
+		response Response
 		results  [1]OpResult
 	})
 	response := &memory.response
@@ -171,7 +171,7 @@ func (s *State) singleOp(op *Op) *Answer {
 	return response
 }
 
-func (s *State) setSettings(changes []Change) *Answer {
+func (s *State) setSettings(changes []Change) *Response {
 	for _, c := range changes {
 		if c.Setting.minLevel() > atLevel(s.Level()) {
 			return failed(InvalidSetting, 0, unknownSetting(c.Setting).Name)
@@ -184,12 +184,12 @@ func (s *State) setSettings(changes []Change) *Answer {
 	old := s.settings
 	s.oldSettings = &old
 	s.settings = next
-	return &Answer{Succeeded: true}
+	return &Response{Succeeded: true}
 }
 
 // txn runs a transaction. It fills in and returns response, which must be empty, or returns a new
 // failure.
-func (s *State) txn(txn *Txn, response *Answer) *Answer {
+func (s *State) txn(txn *Txn, response *Response) *Response {
 	limit := s.settings[MaxTxnOps]
 	longestList := max(len(txn.Compares), len(txn.Then), len(txn.Else))
 	if uint64(longestList) > limit {
@@ -210,7 +210,7 @@ func (s *State) txn(txn *Txn, response *Answer) *Answer {
 
 // allHold reports whether all comparisons are true. It continues after a false one, because a later
 // comparison that cannot be evaluated still fails the transaction.
-func (s *State) allHold(compares []Compare) (bool, *Answer) {
+func (s *State) allHold(compares []Compare) (bool, *Response) {
 	all := true
 	for i := range compares {
 		holds, failure := s.holds(&compares[i])
@@ -225,9 +225,9 @@ func (s *State) allHold(compares []Compare) (bool, *Answer) {
 // ops runs the operations of a transaction. Once they have read more than the maximum response
 // size, data from further reads is dropped. The remaining operations still run, because if one of
 // them fails, that failure is reported instead of the oversized response.
-func (s *State) ops(ops []Op, response *Answer) *Answer {
+func (s *State) ops(ops []Op, response *Response) *Response {
 	limits := s.settings.limits()
-	maxBytes := max(limits.MaxAnswer(), s.settings[InboxResultBytes])
+	maxBytes := max(limits.MaxResponse(), s.settings[InboxResultBytes])
 	var readBytes uint64
 	response.Ops = append(response.Ops, make([]OpResult, len(ops))...)
 	for i := range ops {
@@ -254,7 +254,7 @@ func (o *OpResult) dataBytes() (size uint64) {
 }
 
 // holds reports whether a comparison is true, or returns a failure if it cannot be evaluated.
-func (s *State) holds(compare *Compare) (bool, *Answer) {
+func (s *State) holds(compare *Compare) (bool, *Response) {
 	if failure := s.checkKey(compare.Key); failure != nil {
 		return false, failure
 	}
@@ -309,7 +309,7 @@ func (r Relation) holds(order int) bool {
 	return false
 }
 
-func (s *State) checkKey(key []byte) *Answer {
+func (s *State) checkKey(key []byte) *Response {
 	if len(key) == 0 {
 		return failed(KeyEmpty, 0, "key")
 	}
@@ -321,7 +321,7 @@ func (s *State) checkKey(key []byte) *Answer {
 
 // op runs the operation that has the given position in its branch. It returns nil on success. On
 // failure, the caller must discard the changes made so far.
-func (s *State) op(op *Op, position int, out *OpResult) *Answer {
+func (s *State) op(op *Op, position int, out *OpResult) *Response {
 	switch op.Kind {
 	case DeleteRange:
 		out.Deleted = s.keys.removeRange(string(op.Key), string(op.End), s.time)
@@ -372,7 +372,7 @@ func (o *OpResult) setKey(r *record, now uint64) {
 	}
 }
 
-func (s *State) put(op *Op, key string, old *record, out *OpResult) *Answer {
+func (s *State) put(op *Op, key string, old *record, out *OpResult) *Response {
 	if op.TTL > MaxKeyTTL {
 		return failed(InvalidCommand, MaxKeyTTL, "ttl_ms")
 	}
@@ -403,7 +403,7 @@ func (s *State) delete(op *Op, key string, old *record, out *OpResult) {
 	s.keys.remove(key)
 }
 
-func (s *State) increment(op *Op, key string, old *record, out *OpResult) *Answer {
+func (s *State) increment(op *Op, key string, old *record, out *OpResult) *Response {
 	number, failure := old.number()
 	if failure != nil {
 		return failure
@@ -426,7 +426,7 @@ const maxDecimalBytes = 20
 
 // number parses the value as an integer, or returns a NotANumber failure. A missing key counts as
 // 0.
-func (r *record) number() (int64, *Answer) {
+func (r *record) number() (int64, *Response) {
 	if !r.exists() {
 		return 0, nil
 	}
@@ -448,7 +448,7 @@ func parseDecimal(s string) (int64, bool) {
 	return n, string(strconv.AppendInt(canonical[:0], n, 10)) == s
 }
 
-func (s *State) append(o *Op, key string, old *record, out *OpResult) *Answer {
+func (s *State) append(o *Op, key string, old *record, out *OpResult) *Response {
 	value := make([]byte, 0, len(old.value)+len(o.Value))
 	value = append(value, old.value...)
 	value = append(value, o.Value...)
@@ -457,7 +457,7 @@ func (s *State) append(o *Op, key string, old *record, out *OpResult) *Answer {
 }
 
 // write stores a new record for key, replacing the old record.
-func (s *State) write(key string, old *record, value []byte, deadline uint64) *Answer {
+func (s *State) write(key string, old *record, value []byte, deadline uint64) *Response {
 	s.valueBytes += uint64(len(value))
 	if limit := s.settings[MaxValueBytes]; uint64(len(value)) > limit {
 		return failed(ValueTooLarge, limit, "value")

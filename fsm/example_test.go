@@ -47,7 +47,7 @@ func Example() {
 			Verifier: verifier,
 			Requests: []fsm.Request{request},
 		}})
-		response, err := result.Answer()
+		response, err := result.Response()
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -12,7 +12,7 @@ const (
 
 // withKey adds a key to a failure that has none, and returns the failure. It removes a key that does
 // not fit, because the caller would then learn only that the response is too large.
-func (s *State) withKey(failure *Answer, key []byte) *Answer {
+func (s *State) withKey(failure *Response, key []byte) *Response {
 	if s.Level() < ledgerLevel {
 		return failure
 	}

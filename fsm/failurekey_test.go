@@ -39,7 +39,7 @@ func TestFailureOmitsAKeyThatDoesNotFit(t *testing.T) {
 	w := worldAt(t, ledgerLevel, Change{MaxKeyBytes, maxFailureKey}, Change{ClientAnswerBytes, 64 * kib})
 	longest := strings.Repeat("k", maxFailureKey)
 	response := responseOf(t, w.request(1, w.register(1), 1, 1, txn(nil, overdraw(longest))))
-	require.Equal(t, &Answer{Failure: BelowMin, Detail: "value"}, response)
+	require.Equal(t, &Response{Failure: BelowMin, Detail: "value"}, response)
 
 	response = worldAt(t, ledgerLevel).run(txn(nil, put(longest+"k", "")))
 	require.Equal(t, KeyTooLong, response.Failure)
@@ -56,7 +56,7 @@ func TestFailureWithIdempotencyKeyIsRecordedEvenIfItsKeyDoesNotFit(t *testing.T)
 		first := w.run(request)
 		w.run(opCommand(increment(key, 1)))
 		w.s = restored(t, snapshotOf(t, w.s))
-		for _, response := range []*Answer{first, w.run(request)} {
+		for _, response := range []*Response{first, w.run(request)} {
 			require.Equal(t, BelowMin, response.Failure)
 			require.Equal(t, want, string(response.Key))
 		}

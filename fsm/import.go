@@ -14,7 +14,7 @@ func isImport(command []byte) bool { return len(command) > 0 && Kind(command[0])
 // importItems imports each item on its own, and responds with one [inbox.ImportStatus] for each, as
 // the result of an inbox call. Like the remedies, it cannot be rolled back and must be
 // unregistered.
-func (s *State) importItems(items [][]byte) *Answer {
+func (s *State) importItems(items [][]byte) *Response {
 	if s.caller != 0 {
 		return failed(InvalidCommand, 0, DetailRegistered)
 	}
@@ -23,10 +23,10 @@ func (s *State) importItems(items [][]byte) *Answer {
 	statuses := decideItems(items, func(item inbox.Item) inbox.ImportStatus {
 		return s.inbox.Import(at, &limits, item)
 	})
-	return &Answer{
+	return &Response{
 		Revision:  s.keys.revision,
 		Succeeded: true,
-		Inbox:     &inbox.Answer{Status: inbox.Changed, Result: statuses},
+		Inbox:     &inbox.Response{Status: inbox.Changed, Result: statuses},
 	}
 }
 
@@ -62,10 +62,10 @@ func decideItems(items [][]byte, decide func(inbox.Item) inbox.ImportStatus) []b
 
 // hasValidResponse reports whether a message's transaction could have stored the record's response.
 func hasValidResponse(r *inbox.Record) bool {
-	if r == nil || len(r.Answer) == 0 {
+	if r == nil || len(r.Response) == 0 {
 		return true
 	}
-	a, err := DecodeAnswer(r.Answer)
+	a, err := DecodeResponse(r.Response)
 	return err == nil && a.Failure == NoFailure && a.Inbox == nil && a.Batch == nil
 }
 

@@ -11,7 +11,7 @@ import (
 
 func importedKey(key string, response []byte) []byte {
 	return inbox.Item{Record: &inbox.Record{Key: inbox.Key{ConsumerKey: inbox.ConsumerKey{Name: "payments"}, Message: key},
-		State: inbox.Completed, Succeeded: true, AnyFingerprint: true, Answer: response}}.Append(nil)
+		State: inbox.Completed, Succeeded: true, AnyFingerprint: true, Response: response}}.Append(nil)
 }
 
 func TestImportNeedsLevel6AndNoRegistration(t *testing.T) {
@@ -40,7 +40,7 @@ func TestImportDecidesEachItemSeparately(t *testing.T) {
 	w := newWorld(t, Change{InboxRecords, 2})
 	w.apply(&Entry{Rise: ImportLevel})
 	a := w.run(&Command{Kind: ImportItems, Calls: [][]byte{importedKey("m", nil), importedKey("m", nil), {1}, importedKey("", nil),
-		importedKey("n", failed(Overflow, 0, "").Encode()), importedKey("n", (&Answer{}).Encode()), importedKey("o", nil)}})
+		importedKey("n", failed(Overflow, 0, "").Encode()), importedKey("n", (&Response{}).Encode()), importedKey("o", nil)}})
 	for i, want := range []inbox.ImportStatus{inbox.Imported, inbox.ImportFound, inbox.ImportInvalid, inbox.ImportInvalid,
 		inbox.ImportInvalid, inbox.Imported, inbox.ImportFull} {
 		require.EqualValues(t, want, a.Inbox.Result[i], "item %d", i)

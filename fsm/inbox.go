@@ -14,7 +14,7 @@ const retryLevel = 3
 const StopLevel = 4
 
 // intentLevel is the feature level that adds [inbox.Call.SequenceUnset], [inbox.Call.ElseBranch]
-// and [inbox.Answer.Resolved].
+// and [inbox.Response.Resolved].
 const intentLevel = 6
 
 func isInboxCall(command []byte) bool { return len(command) > 0 && inbox.Kind(command[0]).Valid() }
@@ -34,7 +34,7 @@ func callLevel(c *inbox.Call) atLevel {
 // atomically with the call, so the record and the effects are committed or discarded together. The
 // tooLarge argument is true if the command exceeds the size limit. Limits apply only to new work:
 // lowering a limit must not make an already completed message appear unprocessed.
-func (s *State) inboxCall(command *Command, tooLarge bool) *Answer {
+func (s *State) inboxCall(command *Command, tooLarge bool) *Response {
 	call := command.Inbox
 	if s.hasWrongKeyOwner(call) {
 		return failed(AccessChanged, 0, "Idempotency-Key")
@@ -65,7 +65,7 @@ func (s *State) inboxCall(command *Command, tooLarge bool) *Answer {
 			return response
 		}
 	}
-	response.Inbox = &decision.Answer
+	response.Inbox = &decision.Response
 	return response
 }
 
@@ -84,36 +84,36 @@ func (s *State) inboxLimitsFor(kind Kind) inbox.Limits {
 
 // respondWithoutRunning builds the response to a call whose transaction does not run. It replays
 // the message's original response if that is still stored and fits the response size limit.
-func (s *State) respondWithoutRunning(decision *inbox.Decision) *Answer {
-	response := &Answer{Revision: s.keys.revision, Succeeded: decision.Succeeded}
+func (s *State) respondWithoutRunning(decision *inbox.Decision) *Response {
+	response := &Response{Revision: s.keys.revision, Succeeded: decision.Succeeded}
 	if decision.Stored != nil {
-		if original, err := DecodeAnswer(decision.Stored); err == nil {
+		if original, err := DecodeResponse(decision.Stored); err == nil {
 			response = original
 		}
 	}
-	duplicate := decision.Answer.Status == inbox.Duplicate
+	duplicate := decision.Response.Status == inbox.Duplicate
 	// A worker's completion always stores a response, even if its transaction is empty.
 	resolvedByOperator := duplicate && len(decision.Stored) == 0
-	decision.Answer.Resolved = resolvedByOperator && s.Level() >= intentLevel
-	response.Inbox = &decision.Answer
+	decision.Response.Resolved = resolvedByOperator && s.Level() >= intentLevel
+	response.Inbox = &decision.Response
 	if duplicate && !s.fitsResponseLimit(response) {
-		decision.Answer.Status = inbox.DuplicateResultGone
-		decision.Answer.Result = nil
-		decision.Answer.Resolved = false
-		return &Answer{Revision: s.keys.revision, Succeeded: decision.Succeeded, Inbox: &decision.Answer}
+		decision.Response.Status = inbox.DuplicateResultGone
+		decision.Response.Result = nil
+		decision.Response.Resolved = false
+		return &Response{Revision: s.keys.revision, Succeeded: decision.Succeeded, Inbox: &decision.Response}
 	}
 	return response
 }
 
 // fitsResponseLimit reports whether a response is within the maximum response size.
-func (s *State) fitsResponseLimit(response *Answer) bool {
+func (s *State) fitsResponseLimit(response *Response) bool {
 	limits := s.settings.limits()
 	s.scratch = response.append(s.scratch[:0])
-	return registry.AnswerOverhead+uint64(len(s.scratch)) <= limits.MaxAnswer()
+	return registry.ResponseOverhead+uint64(len(s.scratch)) <= limits.MaxResponse()
 }
 
 // runMessageTxn runs a message's transaction and stores the response in the message's record.
-func (s *State) runMessageTxn(decision *inbox.Decision, command *Command, limits *inbox.Limits) *Answer {
+func (s *State) runMessageTxn(decision *inbox.Decision, command *Command, limits *inbox.Limits) *Response {
 	call := command.Inbox
 	sizeBefore := s.keys.keys.Size()
 	response := s.txn(&command.Txn, s.messageResponse())
@@ -135,7 +135,7 @@ func (s *State) runMessageTxn(decision *inbox.Decision, command *Command, limits
 	if problem != nil {
 		return inboxFailure(problem)
 	}
-	if decision.Answer.Status == inbox.CompareFailed {
+	if decision.Response.Status == inbox.CompareFailed {
 		// The message is not recorded, so its effects must be undone.
 		s.keys.discard()
 		response.Revision = s.keys.revision
@@ -148,7 +148,7 @@ func (s *State) runMessageTxn(decision *inbox.Decision, command *Command, limits
 // and reports whether it did so. It applies only to HTTP requests. An HTTP caller learns that the
 // request was not applied, so a later retry must not run. A queue message, in contrast, is
 // redelivered and may succeed on a later attempt.
-func (s *State) recordFailure(decision *inbox.Decision, call *inbox.Call, limits *inbox.Limits, response *Answer) bool {
+func (s *State) recordFailure(decision *inbox.Decision, call *inbox.Call, limits *inbox.Limits, response *Response) bool {
 	if call.Scope != inbox.ScopeHTTP {
 		return false
 	}
@@ -162,9 +162,9 @@ func (s *State) recordFailure(decision *inbox.Decision, call *inbox.Call, limits
 		return false
 	}
 	s.keys.discard()
-	return decision.Answer.Status != inbox.CompareFailed
+	return decision.Response.Status != inbox.CompareFailed
 }
 
-func inboxFailure(p *inbox.Problem) *Answer {
+func inboxFailure(p *inbox.Problem) *Response {
 	return failed(InboxFailure+Failure(p.Code), p.Limit, p.Detail)
 }

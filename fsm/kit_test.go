@@ -28,15 +28,15 @@ func (w *world) apply(e *Entry) []Result {
 }
 
 // run runs an unregistered command.
-func (w *world) run(c *Command) *Answer {
+func (w *world) run(c *Command) *Response {
 	w.t.Helper()
 	r := w.apply(&Entry{Items: []Item{{Kind: ItemUnregistered, Command: c.Encode()}}})
 	return responseOf(w.t, r[0])
 }
 
-func responseOf(t testing.TB, r Result) *Answer {
+func responseOf(t testing.TB, r Result) *Response {
 	t.Helper()
-	a, err := DecodeAnswer(r.Bytes)
+	a, err := DecodeResponse(r.Bytes)
 	require.NoError(t, err)
 	return a
 }

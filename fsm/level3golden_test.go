@@ -37,7 +37,7 @@ func (w *transcript) recordSnapshot() {
 
 // expect runs a command and checks that it returns the expected Failure value. If o is not nil, the
 // command is sent as a request from that client.
-func (w *transcript) expect(want Failure, o *owner, c *Command) *Answer {
+func (w *transcript) expect(want Failure, o *owner, c *Command) *Response {
 	w.t.Helper()
 	e := &Entry{Items: []Item{unregisteredItem(c)}}
 	if o != nil {

@@ -34,7 +34,7 @@ func (w *transcript) set(changes ...Change) {
 }
 
 // expectStatus runs an inbox call and checks its status.
-func (w *transcript) expectStatus(want inbox.Status, c inbox.Call) *inbox.Answer {
+func (w *transcript) expectStatus(want inbox.Status, c inbox.Call) *inbox.Response {
 	w.t.Helper()
 	a := w.expect(NoFailure, nil, message(c)).Inbox
 	require.Equal(w.t, want, a.Status)
@@ -137,7 +137,7 @@ func (w *transcript) recordShares() {
 		c.Entity, c.Sequence = fmt.Sprint(i), 1
 		return message(c)
 	}
-	var a *Answer
+	var a *Response
 	for i := 0; a == nil || a.Failure == NoFailure; i++ {
 		a = responseOf(w.t, w.record(&Entry{Items: []Item{unregisteredItem(take("greedy", i))}})[0])
 	}

@@ -35,7 +35,7 @@ func LockRange(name []byte) (start, end string) {
 
 // joinLock appends the calling client to a lock's queue. The result contains the fencing token and
 // the nearest preceding keys.
-func (s *State) joinLock(o *Op, out *OpResult) *Answer {
+func (s *State) joinLock(o *Op, out *OpResult) *Response {
 	if client, ok := s.clients.Client(s.caller); ok && client.TTL > MaxLockTTL {
 		return failed(InvalidCommand, MaxLockTTL, "client ttl_ms")
 	}
@@ -69,7 +69,7 @@ func (s *State) joinLock(o *Op, out *OpResult) *Answer {
 }
 
 // checkLock fails unless a key is the first in its queue.
-func (s *State) checkLock(key string) *Answer {
+func (s *State) checkLock(key string) *Response {
 	name, token, _ := splitLockKey(key)
 	r := s.keys.get(key, s.time)
 	holdsLock := r.inQueue() && len(s.predecessors(name, token, 1)) == 0

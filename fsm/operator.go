@@ -36,7 +36,7 @@ func (s *State) exemptFromQuotas(k Kind) bool {
 func (a *applier) limitsFor(command []byte) registry.Limits {
 	limits := a.limits
 	if len(command) > 0 && a.state.exemptFromQuotas(Kind(command[0])) {
-		limits.TotalAnswerBytes = math.MaxUint64
+		limits.TotalResponseBytes = math.MaxUint64
 	}
 	return limits
 }
@@ -44,7 +44,7 @@ func (a *applier) limitsFor(command []byte) registry.Limits {
 // runRemedy runs an ExpireClients or ResetClockMark command. Both are idempotent and need no client
 // slot. Their effects cannot be rolled back, so they must be unregistered: an unregistered command
 // with a small, successful response is always kept.
-func (s *State) runRemedy(c *Command) *Answer {
+func (s *State) runRemedy(c *Command) *Response {
 	if s.caller != 0 {
 		return failed(InvalidCommand, 0, DetailRegistered)
 	}
@@ -57,7 +57,7 @@ func (s *State) runRemedy(c *Command) *Answer {
 // expireClients expires clients as if their TTLs had passed, and skips IDs that are not registered.
 // Like ordinary expiry, it stops once it has used up removals_per_entry. The first result counts
 // the clients and reports whether any remain, and the second counts their ephemeral keys.
-func (s *State) expireClients(ids []uint64) *Answer {
+func (s *State) expireClients(ids []uint64) *Response {
 	var clients, keys OpResult
 	for _, id := range ids {
 		if _, ok := s.clients.Client(id); !ok {
@@ -72,13 +72,13 @@ func (s *State) expireClients(ids []uint64) *Answer {
 		keys.Deleted += s.keys.removeOwned(id)
 	}
 	s.keys.keep(s.time, EventExpire)
-	return &Answer{Succeeded: true, Ops: []OpResult{clients, keys}}
+	return &Response{Succeeded: true, Ops: []OpResult{clients, keys}}
 }
 
 // resetClockMark lowers the highest wall time to a time that a quorum's clocks have confirmed. It
 // changes nothing if the mark is within max_clock_skew_ms of that time. The first result holds the
 // decrease in milliseconds, and the second the number of messages whose windows were closed.
-func (s *State) resetClockMark(confirmed uint64) *Answer {
+func (s *State) resetClockMark(confirmed uint64) *Response {
 	var lowered, closed OpResult
 	confirmed = max(min(confirmed, inbox.MaxTime), s.entryWall)
 	if skew := s.settings[MaxClockSkew]; s.wall > confirmed+skew {
@@ -88,5 +88,5 @@ func (s *State) resetClockMark(confirmed uint64) *Answer {
 		s.wall = confirmed
 		s.invalidateWallTimesAhead(confirmed, skew)
 	}
-	return &Answer{Succeeded: true, Ops: []OpResult{lowered, closed}}
+	return &Response{Succeeded: true, Ops: []OpResult{lowered, closed}}
 }

@@ -34,7 +34,7 @@ func NextKeyRange(prefix []byte) (start, end []byte) {
 
 // putNext fails unless the new key is the last one with its prefix. A reader that resumes after a
 // later key would otherwise never see the new one.
-func (s *State) putNext(op *Op, position int, out *OpResult) *Answer {
+func (s *State) putNext(op *Op, position int, out *OpResult) *Response {
 	if !IsValidPrefix(op.Key) {
 		return failed(InvalidCommand, 0, DetailPrefix)
 	}
@@ -45,7 +45,7 @@ func (s *State) putNext(op *Op, position int, out *OpResult) *Answer {
 	}
 	_, end := NextKeyRange(op.Key)
 	if later, found := s.firstLiveKey(string(key), string(end)); found {
-		return &Answer{Failure: LaterKeyExists, Detail: "key", Key: []byte(later)}
+		return &Response{Failure: LaterKeyExists, Detail: "key", Key: []byte(later)}
 	}
 	out.Keys = []KeyValue{{Key: key}}
 	return s.put(op, string(key), &record{}, out)

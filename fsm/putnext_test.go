@@ -15,7 +15,7 @@ func putNext(prefix, value string) Op {
 	return Op{Kind: PutNext, Key: []byte(prefix), Value: []byte(value)}
 }
 
-func createdKeys(a *Answer) (keys []string) {
+func createdKeys(a *Response) (keys []string) {
 	for _, result := range a.Ops {
 		if key := result.CreatedKey(); key != nil {
 			keys = append(keys, string(key))
@@ -24,9 +24,9 @@ func createdKeys(a *Answer) (keys []string) {
 	return keys
 }
 
-func (w *world) batchResponses(calls ...*Command) (responses []*Answer) {
+func (w *world) batchResponses(calls ...*Command) (responses []*Response) {
 	for _, encoded := range w.run(batchOf(calls...)).Batch {
-		response, err := DecodeAnswer(encoded)
+		response, err := DecodeResponse(encoded)
 		require.NoError(w.t, err)
 		responses = append(responses, response)
 	}

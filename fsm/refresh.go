@@ -8,7 +8,7 @@ const refreshLevel = 7
 const DetailRefreshOwned = "refresh of an owned key"
 
 // putKeepTTL never creates its key, which would bring back an expired key without an expiry.
-func (s *State) putKeepTTL(o *Op, key string, old *record, out *OpResult) *Answer {
+func (s *State) putKeepTTL(o *Op, key string, old *record, out *OpResult) *Response {
 	if !old.exists() {
 		return failed(KeyNotFound, 0, "key")
 	}
@@ -19,7 +19,7 @@ func (s *State) putKeepTTL(o *Op, key string, old *record, out *OpResult) *Answe
 }
 
 // refresh succeeds for a missing key, so that one transaction can renew many keys.
-func (s *State) refresh(o *Op, old *record, out *OpResult) *Answer {
+func (s *State) refresh(o *Op, old *record, out *OpResult) *Response {
 	switch {
 	case o.TTL == 0:
 		return failed(InvalidCommand, 0, "ttl_ms")

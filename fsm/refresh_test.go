@@ -77,7 +77,7 @@ func TestRefreshChangesOnlyTheExpiry(t *testing.T) {
 			want, digest := w.read(key), w.s.keys.keys.Sum()
 			want.TTL = ttl
 			a := w.run(txn(nil, refresh(key, ttl), refresh("missing", ttl)))
-			require.Equal(t, &Answer{Revision: 2, Succeeded: true, Ops: []OpResult{{Number: 1}, {}}}, a)
+			require.Equal(t, &Response{Revision: 2, Succeeded: true, Ops: []OpResult{{Number: 1}, {}}}, a)
 			require.Equal(t, want, w.read(key))
 			require.EqualValues(t, 2, w.s.Revision())
 			require.Empty(t, w.s.Mutations())

@@ -191,7 +191,7 @@ func TestG6G7ReplicasStayEqualAcrossSnapshotsAndCopies(t *testing.T) {
 		}
 		require.Equal(t, snapshotOf(t, a), snapshotOf(t, b))
 		require.Equal(t, a.KeySpaceBytes(), b.KeySpaceBytes(), "tracked sizes must match recomputed sizes")
-		require.Equal(t, a.clients.AnswerBytes(), b.clients.AnswerBytes())
+		require.Equal(t, a.clients.ResponseBytes(), b.clients.ResponseBytes())
 		require.Equal(t, a.inbox.Stats(), b.inbox.Stats())
 		for _, c := range copies {
 			require.Equal(t, c.Digest(), restored(t, snapshotOf(t, c)).Digest(), "a copy must not change")
@@ -243,7 +243,7 @@ func stateWithAllRecordKinds(t testing.TB) *State {
 	require.Equal(t, inbox.Stats{Records: 1, Consumers: 1, Entities: 1, Letters: 1, WaitingLetters: 1, Completed: 1, Fence: 1,
 		Bytes: w.s.inbox.Stats().Bytes}, w.s.inbox.Stats())
 	require.Equal(t, 1, w.s.clients.Tombstones())
-	require.Equal(t, 1, w.s.clients.Answers())
+	require.Equal(t, 1, w.s.clients.Responses())
 	return w.s
 }
 

@@ -59,8 +59,8 @@ const (
 	maxFailure           = InboxFailure + Failure(inbox.MaxCode)
 )
 
-// Answer is the response to a command.
-type Answer struct {
+// Response is the response to a command.
+type Response struct {
 	Failure Failure
 	// Limit is the limit that was exceeded, if any.
 	Limit uint64
@@ -80,7 +80,7 @@ type Answer struct {
 	// If Inbox is set, the fields above describe the message's transaction, which may have run in
 	// this call or during an earlier delivery. In that case any Failure is recorded with the
 	// message.
-	Inbox *inbox.Answer
+	Inbox *inbox.Response
 	// Sources lists the keys that the results in Ops came from, so that a node can check the
 	// caller's permissions before it replays those results for a duplicate. It is set only for
 	// messages processed with authentication enabled.
@@ -111,16 +111,16 @@ type KeyValue struct {
 	Ephemeral bool
 }
 
-func failed(f Failure, limit uint64, detail string) *Answer {
-	return &Answer{Failure: f, Limit: limit, Detail: detail}
+func failed(f Failure, limit uint64, detail string) *Response {
+	return &Response{Failure: f, Limit: limit, Detail: detail}
 }
 
 const maxDetail = 4096
 
 // Encode returns the canonical encoding of the response, which is stored for deduplication.
-func (a *Answer) Encode() []byte { return a.append(nil) }
+func (a *Response) Encode() []byte { return a.append(nil) }
 
-func (a *Answer) append(b []byte) []byte {
+func (a *Response) append(b []byte) []byte {
 	if a.Batch != nil {
 		return appendBatch(append(b, batchMarker), a.Batch)
 	}
@@ -159,10 +159,10 @@ func (k *KeyValue) append(b []byte) []byte {
 	return b
 }
 
-// DecodeAnswer decodes a response. Byte slices in the result alias b.
-func DecodeAnswer(b []byte) (*Answer, error) {
+// DecodeResponse decodes a response. Byte slices in the result alias b.
+func DecodeResponse(b []byte) (*Response, error) {
 	r := canon.NewReader(b)
-	response := new(Answer)
+	response := new(Response)
 	// The tag is either a Failure or one of three markers, which no Failure equals.
 	tag := r.Byte()
 	if tag == sourcesMarker {
@@ -190,7 +190,7 @@ func DecodeAnswer(b []byte) (*Answer, error) {
 		response.Ops = canon.ReadList(r, r.Len(), decodeOpResult)
 	}
 	if r.Len() > 0 && response.Batch == nil {
-		response.Inbox = inbox.DecodeAnswer(r)
+		response.Inbox = inbox.DecodeResponse(r)
 	}
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("cannot decode stored response: %w", err)

@@ -152,7 +152,7 @@ func (w *script) show(e *Entry) string {
 	return b.String()
 }
 
-func formatResponse(a *Answer) string {
+func formatResponse(a *Response) string {
 	if a.Failure != NoFailure {
 		return fmt.Sprintf("failure %d, limit %d, %s", a.Failure, a.Limit, a.Detail)
 	}
@@ -174,7 +174,7 @@ func formatResponse(a *Answer) string {
 func (w *script) state() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "T=%d revision=%d clients=%d tombstones=%d answers=%d\n", w.s.Time(), w.s.Revision(),
-		w.s.clients.Clients(), w.s.clients.Tombstones(), w.s.clients.Answers())
+		w.s.clients.Clients(), w.s.clients.Tombstones(), w.s.clients.Responses())
 	page, _ := w.s.ReadRange(nil, nil, 0, false)
 	for _, kv := range page {
 		fmt.Fprintf(&b, "%s=%s revisions %d..%d version %d ttl %d\n", kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.TTL)

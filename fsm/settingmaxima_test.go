@@ -15,7 +15,7 @@ var releasedMaxima = map[Setting]uint64{
 func TestHigherQuotasRequireFeatureLevel5(t *testing.T) {
 	for setting, limit := range releasedMaxima {
 		w, info := worldAt(t, 4, Change{setting, limit}), settingInfos[setting]
-		set := func(value uint64) *Answer {
+		set := func(value uint64) *Response {
 			return w.run(&Command{Kind: SetSettings, Changes: []Change{{setting, value}}})
 		}
 		a := set(limit + 1)

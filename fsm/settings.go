@@ -299,7 +299,7 @@ func (s *Settings) limits() registry.Limits {
 	return registry.Limits{
 		MaxClients: s[MaxClients], MaxUserClients: s[MaxClientsPerUser], Window: s[Window],
 		DefaultTTL: s[ClientTTL], MinTTL: s[ClientTTLMin], MaxTTL: s[ClientTTLMax],
-		ClientAnswerBytes: s[ClientAnswerBytes], TotalAnswerBytes: s[TotalAnswerBytes],
+		ClientResponseBytes: s[ClientAnswerBytes], TotalResponseBytes: s[TotalAnswerBytes],
 		TombstoneSpan: s[TombstoneSpan], MaxTombstones: s[MaxTombstones],
 	}
 }

@@ -40,7 +40,7 @@ var sharedQuotas = []struct {
 }
 
 // takeUntilRejected returns the rejection and the number of calls that preceded it.
-func (w *world) takeUntilRejected(consumer string, take func(string, int) inbox.Call) (*Answer, int) {
+func (w *world) takeUntilRejected(consumer string, take func(string, int) inbox.Call) (*Response, int) {
 	for i := 0; ; i++ {
 		if a := w.run(message(take(consumer, i))); a.Failure != NoFailure {
 			return a, i

@@ -250,7 +250,7 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 		return s.loadAnchors(b)
 	case kindKey:
 		return s.keys.load(b)
-	case registry.KindClient, registry.KindAnswer, registry.KindTombstone:
+	case registry.KindClient, registry.KindResponse, registry.KindTombstone:
 		return s.clients.Load(kind, b)
 	case inbox.KindFence, inbox.KindConsumer, inbox.KindRecord, inbox.KindFinished, inbox.KindEntity,
 		inbox.KindDeadLetter, inbox.KindPause, inbox.KindStop:
@@ -263,7 +263,7 @@ func (s *State) loadRecord(kind byte, b []byte) error {
 
 // tableOrder lists the record kinds in the order in which they appear in a snapshot.
 var tableOrder = [...]byte{inbox.KindBound, inbox.KindSegment,
-	kindNode, kindAccess, kindLocks, kindAnchors, kindKey, registry.KindClient, registry.KindAnswer, registry.KindTombstone,
+	kindNode, kindAccess, kindLocks, kindAnchors, kindKey, registry.KindClient, registry.KindResponse, registry.KindTombstone,
 	inbox.KindFence, inbox.KindConsumer, inbox.KindRecord, inbox.KindFinished, inbox.KindEntity, inbox.KindDeadLetter,
 	inbox.KindPause, inbox.KindStop}
 

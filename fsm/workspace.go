@@ -16,7 +16,7 @@ type workspace struct {
 	call    inbox.Call       // inbox call of the command being evaluated
 	message inbox.Decision   // pending decision for that call
 	// The response to that call's transaction, which leaves the state only in encoded form.
-	response Answer
+	response Response
 	results  [workspaceOps]OpResult // backs response.Ops
 }
 
@@ -26,8 +26,8 @@ func (s *State) decode(command []byte) (Command, error) {
 }
 
 // messageResponse returns an empty response for the transaction of an inbox call.
-func (w *workspace) messageResponse() *Answer {
-	w.response = Answer{Ops: w.results[:0]}
+func (w *workspace) messageResponse() *Response {
+	w.response = Response{Ops: w.results[:0]}
 	return &w.response
 }
 

@@ -39,11 +39,11 @@ type Client struct {
 	responseBytes uint64
 }
 
-// Answers returns the number of responses stored for the client.
-func (c *Client) Answers() uint64 { return c.responses }
+// Responses returns the number of responses stored for the client.
+func (c *Client) Responses() uint64 { return c.responses }
 
-// AnswerBytes returns the quota usage of the client's stored responses.
-func (c *Client) AnswerBytes() uint64 { return c.responseBytes }
+// ResponseBytes returns the quota usage of the client's stored responses.
+func (c *Client) ResponseBytes() uint64 { return c.responseBytes }
 
 // deadline returns the cluster time at which the client expires if it stays idle.
 func (c *Client) deadline() uint64 { return c.LastActive + c.TTL }

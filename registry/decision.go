@@ -109,13 +109,13 @@ type Limits struct {
 	// DefaultTTL, MinTTL and MaxTTL are the default, minimum and maximum client TTL, in
 	// milliseconds of cluster time.
 	DefaultTTL, MinTTL, MaxTTL uint64
-	// ClientAnswerBytes and TotalAnswerBytes limit the stored responses per client and in total.
-	ClientAnswerBytes, TotalAnswerBytes uint64
+	// ClientResponseBytes and TotalResponseBytes limit the stored responses per client and in total.
+	ClientResponseBytes, TotalResponseBytes uint64
 	// TombstoneSpan is the tombstone retention in milliseconds of cluster time.
 	TombstoneSpan uint64
 	// MaxTombstones is the maximum number of tombstones. The oldest are evicted first.
 	MaxTombstones uint64
 }
 
-// MaxAnswer returns the maximum size of a single stored response, including overhead.
-func (l *Limits) MaxAnswer() uint64 { return min(l.ClientAnswerBytes, l.TotalAnswerBytes) }
+// MaxResponse returns the maximum size of a single stored response, including overhead.
+func (l *Limits) MaxResponse() uint64 { return min(l.ClientResponseBytes, l.TotalResponseBytes) }

@@ -66,7 +66,7 @@ func TestRecordKindsAreDistinct(t *testing.T) {
 	require.Less(t, KindClient, KindTombstone)
 	record := sampleClient().Append(nil)
 	seen := map[uint64]int{}
-	for _, kind := range []int{KindClient, KindTombstone, KindAnswer} {
+	for _, kind := range []int{KindClient, KindTombstone, KindResponse} {
 		seen[cow.Hash(byte(kind), record)]++
 	}
 	require.Len(t, seen, 3)
@@ -91,7 +91,7 @@ func TestLoadRejectsInvalidRecords(t *testing.T) {
 	stored := func(f func(*storedResponse)) (byte, []byte) {
 		a := sampleResponse()
 		f(a)
-		return KindAnswer, a.Append(nil)
+		return KindResponse, a.Append(nil)
 	}
 	tomb := func(f func(*Tombstone)) (byte, []byte) {
 		d := sampleTombstone()
@@ -151,7 +151,7 @@ func TestLoadRejectsInvalidRecords(t *testing.T) {
 }
 
 func TestLoadRejectsDuplicateRecords(t *testing.T) {
-	for kind, rec := range map[byte][]byte{KindAnswer: sampleResponse().Append(nil), KindTombstone: sampleTombstone().Append(nil)} {
+	for kind, rec := range map[byte][]byte{KindResponse: sampleResponse().Append(nil), KindTombstone: sampleTombstone().Append(nil)} {
 		r := registryWithClient(t)
 		require.NoError(t, r.Load(kind, rec))
 		require.Error(t, r.Load(kind, rec), "a record of kind %d twice", kind)

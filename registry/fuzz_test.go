@@ -12,7 +12,7 @@ import (
 // that the registry's invariants still hold.
 func FuzzLoad(f *testing.F) {
 	f.Add(byte(KindClient), sampleClient().Append(nil))
-	f.Add(byte(KindAnswer), sampleResponse().Append(nil))
+	f.Add(byte(KindResponse), sampleResponse().Append(nil))
 	f.Add(byte(KindTombstone), sampleTombstone().Append(nil))
 	other := sampleClient()
 	other.ID, other.Verifier, other.Ordered = 77, verifierOf("c"), false

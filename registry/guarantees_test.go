@@ -58,7 +58,7 @@ func TestG8UnknownClientIsNotRegisteredImplicitly(t *testing.T) {
 		require.Equal(t, UnknownClient, r.Close(Stamp{0, 1, 1}, id, verifierOf("a"), 1, true).Code)
 	}
 	require.Equal(t, before, r.Digest())
-	require.Zero(t, r.Clients()+r.Tombstones()+r.Answers())
+	require.Zero(t, r.Clients()+r.Tombstones()+r.Responses())
 }
 
 func TestG9FullRegistryDoesNotEvictClients(t *testing.T) {

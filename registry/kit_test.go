@@ -13,7 +13,7 @@ import (
 // testLimits returns limits that are small enough for hand-written tests to reach.
 func testLimits() Limits {
 	return Limits{MaxClients: 4, Window: 8, DefaultTTL: 100, MinTTL: 10, MaxTTL: 1000,
-		ClientAnswerBytes: 4096, TotalAnswerBytes: 16384, TombstoneSpan: 500, MaxTombstones: 4}
+		ClientResponseBytes: 4096, TotalResponseBytes: 16384, TombstoneSpan: 500, MaxTombstones: 4}
 }
 
 // verifierOf returns a distinct verifier for each text.
@@ -123,7 +123,7 @@ func checkInvariants(t require.TestingT, r *Registry) {
 		verifiers++
 		return true
 	})
-	require.Equal(t, total, r.AnswerBytes(), "total bytes of stored responses")
+	require.Equal(t, total, r.ResponseBytes(), "total bytes of stored responses")
 	r.tombstones.Scan(func(d *Tombstone) bool {
 		checkTombstone(t, r, d)
 		verifiers++
@@ -151,8 +151,8 @@ func checkClient(t require.TestingT, r *Registry, c *Client) (size uint64) {
 		count, size = count+1, size+a.size()
 		return true
 	})
-	require.Equal(t, count, c.Answers(), "responses of client %d", c.ID)
-	require.Equal(t, size, c.AnswerBytes(), "bytes of client %d", c.ID)
+	require.Equal(t, count, c.Responses(), "responses of client %d", c.ID)
+	require.Equal(t, size, c.ResponseBytes(), "bytes of client %d", c.ID)
 	if c.Ordered {
 		require.Equal(t, next, c.next, "next sequence of ordered client %d", c.ID)
 	}

@@ -27,7 +27,7 @@ func TestG1G3G4RegistryMatchesReferenceModel(t *testing.T) {
 	slow.Cover(t, 8, unseen, func() {
 		rapid.Check(t, func(t *rapid.T) {
 			w := &world{r: New(), o: &oracle{}, lim: testLimits(), term: 1, effects: map[responseKey]int{}, seen: seen}
-			w.lim.ClientAnswerBytes, w.lim.TotalAnswerBytes, w.lim.TombstoneSpan = 600, 1000, 60
+			w.lim.ClientResponseBytes, w.lim.TotalResponseBytes, w.lim.TombstoneSpan = 600, 1000, 60
 			for range rollDie(t, 300, "calls") {
 				w.step(t)
 			}
@@ -206,8 +206,8 @@ func (w *world) disturb(t *rapid.T) {
 		w.lim.Window = uint64(rollDie(t, 12, "window") + 1)
 		w.lim.MaxTombstones = uint64(rollDie(t, 4, "tombstones"))
 		w.lim.MaxClients = uint64(rollDie(t, 5, "clients") + 1)
-		w.lim.ClientAnswerBytes = uint64(200 + rollDie(t, 1300, "client bytes"))
-		w.lim.TotalAnswerBytes = uint64(200 + rollDie(t, 2800, "total bytes"))
+		w.lim.ClientResponseBytes = uint64(200 + rollDie(t, 1300, "client bytes"))
+		w.lim.TotalResponseBytes = uint64(200 + rollDie(t, 2800, "total bytes"))
 	}
 }
 
@@ -222,7 +222,7 @@ func records(r *Registry) (out [][]byte) {
 func (w *world) compareStates(t *rapid.T) {
 	require.EqualValues(t, w.o.count(alive), w.r.Clients())
 	require.EqualValues(t, w.o.count(tombstoned), w.r.Tombstones())
-	require.Equal(t, w.o.bytes(), w.r.AnswerBytes())
+	require.Equal(t, w.o.bytes(), w.r.ResponseBytes())
 	for _, want := range w.o.clients {
 		got, ok := w.r.Client(want.id)
 		require.Equal(t, want.life == alive, ok)
@@ -231,7 +231,7 @@ func (w *world) compareStates(t *rapid.T) {
 		if ok {
 			n, size := want.bytes()
 			require.Equal(t, []uint64{want.first, want.active, want.ttl, want.window, n, size},
-				[]uint64{got.First, got.LastActive, got.TTL, got.Window, got.Answers(), got.AnswerBytes()})
+				[]uint64{got.First, got.LastActive, got.TTL, got.Window, got.Responses(), got.ResponseBytes()})
 		}
 		if dead {
 			require.Equal(t, []uint64{want.first, want.since, uint64(want.reason)}, []uint64{d.First, d.Since, uint64(d.Reason)})

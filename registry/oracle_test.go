@@ -219,15 +219,15 @@ func (o *oracle) request(at Stamp, lim Limits, id uint64, v Verifier, seq uint64
 	if cmd.fails {
 		a.first.Outcome = NotApplied
 	}
-	if most := min(lim.ClientAnswerBytes, lim.TotalAnswerBytes); a.size() > most {
+	if most := min(lim.ClientResponseBytes, lim.TotalResponseBytes); a.size() > most {
 		a.first.Code, a.first.Outcome, a.first.Bytes, a.first.Limit = AnswerTooLarge, NotApplied, nil, most
 	}
 	_, own := c.bytes()
-	if seq != c.first && own+a.size() > lim.ClientAnswerBytes {
-		return Decision{Code: AnswersFull, Outcome: Refused, Limit: lim.ClientAnswerBytes}
+	if seq != c.first && own+a.size() > lim.ClientResponseBytes {
+		return Decision{Code: AnswersFull, Outcome: Refused, Limit: lim.ClientResponseBytes}
 	}
-	if small := seq == c.first && len(a.first.Bytes) <= 1024; !small && o.bytes()+a.size() > lim.TotalAnswerBytes {
-		return Decision{Code: AnswersFull, Outcome: Refused, Limit: lim.TotalAnswerBytes}
+	if small := seq == c.first && len(a.first.Bytes) <= 1024; !small && o.bytes()+a.size() > lim.TotalResponseBytes {
+		return Decision{Code: AnswersFull, Outcome: Refused, Limit: lim.TotalResponseBytes}
 	}
 	c.decided[seq] = a
 	return a.first

@@ -10,16 +10,16 @@ package registry
 // response fits.
 func (o *OpenClient) exceededQuota(limits Limits, response *storedResponse) uint64 {
 	isFirstOutstanding := response.seq == o.current.First
-	isSmall := len(response.bytes) <= SmallAnswer
+	isSmall := len(response.bytes) <= smallResponse
 
-	exceedsClientQuota := o.current.responseBytes+response.size() > limits.ClientAnswerBytes
+	exceedsClientQuota := o.current.responseBytes+response.size() > limits.ClientResponseBytes
 	if exceedsClientQuota && !isFirstOutstanding {
-		return limits.ClientAnswerBytes
+		return limits.ClientResponseBytes
 	}
-	exceedsTotalQuota := o.registry.responseBytes+response.size() > limits.TotalAnswerBytes
+	exceedsTotalQuota := o.registry.responseBytes+response.size() > limits.TotalResponseBytes
 	isExemptFromTotal := isFirstOutstanding && isSmall
 	if exceedsTotalQuota && !isExemptFromTotal {
-		return limits.TotalAnswerBytes
+		return limits.TotalResponseBytes
 	}
 	return 0
 }
@@ -27,20 +27,20 @@ func (o *OpenClient) exceededQuota(limits Limits, response *storedResponse) uint
 // ResponseSpace returns the length of the longest response that can be stored for a request now, or
 // 0 if none can. A [Command] whose effects cannot be discarded calls it from Evaluate.
 func (o *OpenClient) ResponseSpace(limits Limits, seq uint64) uint64 {
-	totalSpace := freeSpace(limits.TotalAnswerBytes, o.registry.responseBytes)
+	totalSpace := freeSpace(limits.TotalResponseBytes, o.registry.responseBytes)
 	if seq != o.current.First {
-		clientSpace := freeSpace(limits.ClientAnswerBytes, o.current.responseBytes)
+		clientSpace := freeSpace(limits.ClientResponseBytes, o.current.responseBytes)
 		return min(totalSpace, clientSpace)
 	}
 	// The exemptions apply, but the limit on a single response remains.
-	exemptSpace := max(totalSpace, SmallAnswer)
-	longestResponse := freeSpace(limits.MaxAnswer(), 0)
+	exemptSpace := max(totalSpace, smallResponse)
+	longestResponse := freeSpace(limits.MaxResponse(), 0)
 	return min(exemptSpace, longestResponse)
 }
 
 // freeSpace returns the length of the longest response that fits in a quota, after its overhead.
 func freeSpace(quota, used uint64) uint64 {
-	needed := used + AnswerOverhead
+	needed := used + ResponseOverhead
 	if needed >= quota {
 		return 0
 	}

@@ -8,12 +8,12 @@ const (
 	MaxSequence = 1<<63 - 1
 	// MaxWindow is the upper bound of Limits.Window.
 	MaxWindow = 1 << 16
-	// AnswerOverhead is the number of bytes added to each stored response for quota accounting.
-	AnswerOverhead = 128
-	// SmallAnswer is the maximum size of a small response. A small response to a client's first
+	// ResponseOverhead is the number of bytes added to each stored response for quota accounting.
+	ResponseOverhead = 128
+	// smallResponse is the maximum size of a small response. A small response to a client's first
 	// outstanding request is exempt from the total quota, because the client could not make
 	// progress otherwise.
-	SmallAnswer = 1024
+	smallResponse = 1024
 )
 
 // The record kinds used in snapshots and digests. The kinds that can expire have the lowest values.
@@ -21,7 +21,7 @@ const (
 const (
 	KindClient    = 1
 	KindTombstone = 2
-	KindAnswer    = 16
+	KindResponse  = 16
 )
 
 // Verifier is the SHA-256 hash of a client's secret.

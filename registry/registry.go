@@ -47,7 +47,7 @@ func New() *Registry {
 	byID := func(a, b uint64) bool { return a < b }
 	return &Registry{
 		clients:    cow.NewTable[uint64, *Client](KindClient, byID),
-		responses:  cow.NewTable[responseKey, *storedResponse](KindAnswer, responseKey.less),
+		responses:  cow.NewTable[responseKey, *storedResponse](KindResponse, responseKey.less),
 		tombstones: cow.NewTable[uint64, *Tombstone](KindTombstone, byID),
 		verifiers: cow.NewIndex(func(a, b verifierRef) bool {
 			return bytes.Compare(a.verifier[:], b.verifier[:]) < 0
@@ -80,11 +80,11 @@ func (r *Registry) Clients() int { return r.clients.Len() }
 // Tombstones returns the number of tombstones.
 func (r *Registry) Tombstones() int { return r.tombstones.Len() }
 
-// Answers returns the number of stored responses.
-func (r *Registry) Answers() int { return r.responses.Len() }
+// Responses returns the number of stored responses.
+func (r *Registry) Responses() int { return r.responses.Len() }
 
-// AnswerBytes returns the quota usage of all stored responses.
-func (r *Registry) AnswerBytes() uint64 { return r.responseBytes }
+// ResponseBytes returns the quota usage of all stored responses.
+func (r *Registry) ResponseBytes() uint64 { return r.responseBytes }
 
 // Digest returns the sum of the hashes of all records. It excludes the client ID counter.
 func (r *Registry) Digest() uint64 { return r.clients.Sum() + r.responses.Sum() + r.tombstones.Sum() }
@@ -110,9 +110,9 @@ func (r *Registry) EachClient(from uint64, f func(*Client) bool) { r.clients.Asc
 // modify it.
 func (r *Registry) Tombstone(id uint64) (*Tombstone, bool) { return r.tombstones.Get(id) }
 
-// EachAnswer calls f for each stored response of a registered client, starting at the given sequence
+// EachResponse calls f for each stored response of a registered client, starting at the given sequence
 // number, until f returns false. The size is the response's quota usage.
-func (r *Registry) EachAnswer(id, from uint64, f func(seq uint64, outcome Outcome, size, term uint64) bool) {
+func (r *Registry) EachResponse(id, from uint64, f func(seq uint64, outcome Outcome, size, term uint64) bool) {
 	r.responses.Ascend(responseKey{id, from}, func(response *storedResponse) bool {
 		if response.client != id {
 			return false

@@ -90,7 +90,7 @@ func (o *OpenClient) run(at Stamp, limits Limits, seq uint64, command Command) D
 
 	// No acknowledgement can free enough space for such a response, so a final rejection is stored
 	// in its place, if the quota allows.
-	if limit := limits.MaxAnswer(); response.size() > limit {
+	if limit := limits.MaxResponse(); response.size() > limit {
 		response.kind = tooLarge
 		response.outcome = NotApplied
 		response.bytes = canon.AppendUint(nil, limit)

@@ -46,7 +46,7 @@ type storedResponse struct {
 func (s *storedResponse) key() responseKey { return responseKey{s.client, s.seq} }
 
 // size returns the response's quota usage.
-func (s *storedResponse) size() uint64 { return AnswerOverhead + uint64(len(s.bytes)) }
+func (s *storedResponse) size() uint64 { return ResponseOverhead + uint64(len(s.bytes)) }
 
 // replay returns the decision for a request that has the sequence number of this response.
 func (s *storedResponse) replay(fingerprint Fingerprint) Decision {

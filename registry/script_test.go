@@ -79,7 +79,7 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 		return s.decision(s.r.Register(at, s.lim, Registration{Verifier: a.verifier, Name: a.name, TTL: a.ttl, Ordered: a.ordered}), 0)
 	case "request":
 		a := s.args(t, td)
-		cmd := &fakeCommand{fingerprint: fingerprintOf(a.cmd), fails: a.fails, response: []byte(a.answer)}
+		cmd := &fakeCommand{fingerprint: fingerprintOf(a.cmd), fails: a.fails, response: []byte(a.response)}
 		d := request(s.r, at, s.lim, a.client, a.verifier, a.seq, a.progress, cmd)
 		cmd.checkSettled(t)
 		return s.decision(d, cmd.kept)
@@ -110,7 +110,7 @@ type arguments struct {
 	client, seq, ttl           uint64
 	progress                   Progress
 	verifier                   Verifier
-	name, cmd, answer          string
+	name, cmd, response        string
 	ordered, fails, unresolved bool
 }
 
@@ -145,9 +145,9 @@ func (s *script) args(t *testing.T, td *datadriven.TestData) (a arguments) {
 		case "cmd":
 			a.cmd = value
 		case "answer":
-			a.answer = value
+			a.response = value
 		case "size":
-			a.answer = strings.Repeat("x", int(number(t, value)))
+			a.response = strings.Repeat("x", int(number(t, value)))
 		case "ordered":
 			a.ordered = true
 		case "fails":
@@ -186,8 +186,8 @@ func ranges(t *testing.T, texts []string) (out []Range) {
 
 func (s *script) limits(t *testing.T, td *datadriven.TestData) string {
 	fields := map[string]*uint64{"clients": &s.lim.MaxClients, "window": &s.lim.Window, "default-ttl": &s.lim.DefaultTTL,
-		"min-ttl": &s.lim.MinTTL, "max-ttl": &s.lim.MaxTTL, "client-bytes": &s.lim.ClientAnswerBytes,
-		"total-bytes": &s.lim.TotalAnswerBytes, "span": &s.lim.TombstoneSpan, "tombstones": &s.lim.MaxTombstones}
+		"min-ttl": &s.lim.MinTTL, "max-ttl": &s.lim.MaxTTL, "client-bytes": &s.lim.ClientResponseBytes,
+		"total-bytes": &s.lim.TotalResponseBytes, "span": &s.lim.TombstoneSpan, "tombstones": &s.lim.MaxTombstones}
 	for _, arg := range td.CmdArgs {
 		require.Contains(t, fields, arg.Key, td.Pos)
 		*fields[arg.Key] = number(t, arg.Vals[0])
@@ -262,9 +262,9 @@ func (s *script) decision(d Decision, ran int) string {
 // state formats the full contents of the registry.
 func (s *script) state() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "time=%d last-id=%d answers=%d bytes=%d\n", s.time, s.r.LastID(), s.r.Answers(), s.r.AnswerBytes())
+	fmt.Fprintf(&b, "time=%d last-id=%d answers=%d bytes=%d\n", s.time, s.r.LastID(), s.r.Responses(), s.r.ResponseBytes())
 	s.r.EachClient(0, func(c *Client) bool {
-		fmt.Fprintf(&b, "client %d F=%d window=%d ttl=%d active=%d bytes=%d", c.ID, c.First, c.Window, c.TTL, c.LastActive, c.AnswerBytes())
+		fmt.Fprintf(&b, "client %d F=%d window=%d ttl=%d active=%d bytes=%d", c.ID, c.First, c.Window, c.TTL, c.LastActive, c.ResponseBytes())
 		if c.Ordered {
 			fmt.Fprintf(&b, " next=%d", c.next)
 		}

@@ -15,7 +15,7 @@ func (r *Registry) Records(f func(kind byte, rec cow.Record) bool) {
 		return wantsMore
 	}
 	r.clients.Scan(func(client *Client) bool { return visit(KindClient, client) })
-	r.responses.Scan(func(response *storedResponse) bool { return visit(KindAnswer, response) })
+	r.responses.Scan(func(response *storedResponse) bool { return visit(KindResponse, response) })
 	r.tombstones.Scan(func(tombstone *Tombstone) bool { return visit(KindTombstone, tombstone) })
 }
 
@@ -30,7 +30,7 @@ func (r *Registry) Load(kind byte, record []byte) error {
 	case KindClient:
 		client := decodeClient(in)
 		load = func() error { return r.loadClient(client) }
-	case KindAnswer:
+	case KindResponse:
 		response := decodeResponse(in)
 		load = func() error { return r.loadResponse(response) }
 	case KindTombstone:

@@ -24,14 +24,14 @@ func backupOf(t *testing.T, d dataset) *bytes.Buffer {
 
 // processIn applies a message directly to the state s, using the same command that message.process
 // would send.
-func processIn(t *testing.T, s *fsm.State, m message) *inbox.Answer {
+func processIn(t *testing.T, s *fsm.State, m message) *inbox.Response {
 	call := inbox.Call{Kind: inbox.Process, Fingerprint: string(m.fingerprint()), Result: m.result()}
 	call.Name, call.Message = m.consumer(), m.key()
 	debit := fsm.Op{Kind: fsm.Increment, Key: []byte(m.accountKey()), Delta: amount}
 	command := fsm.Command{Kind: fsm.Kind(call.Kind), Inbox: &call, Txn: fsm.Txn{Then: []fsm.Op{debit}}}
 	results, err := apply(s, fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemUnregistered, Command: command.Encode()}}})
 	require.NoError(t, err)
-	response, err := results[0].Answer()
+	response, err := results[0].Response()
 	require.NoError(t, err)
 	require.NotNil(t, response.Inbox)
 	return response.Inbox

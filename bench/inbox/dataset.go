@@ -42,11 +42,11 @@ func (d dataset) end() uint64 { return d.since(message(d.records)) }
 // processed in order.
 func (d dataset) appendRecord(b []byte, consumer string, m message) []byte {
 	balance := amount * (int64(m)/accounts + 1)
-	response := fsm.Answer{Revision: uint64(m) + 1, Succeeded: true, Ops: []fsm.OpResult{{Number: balance}}}
+	response := fsm.Response{Revision: uint64(m) + 1, Succeeded: true, Ops: []fsm.OpResult{{Number: balance}}}
 	r := inbox.Record{
 		Key:   inbox.Key{ConsumerKey: inbox.ConsumerKey{Name: consumer}, Message: m.key()},
 		State: inbox.Completed, Succeeded: true, Fingerprint: string(m.fingerprint()),
-		Created: d.since(m), Since: d.since(m), Result: m.result(), Answer: response.Encode(),
+		Created: d.since(m), Since: d.since(m), Result: m.result(), Response: response.Encode(),
 	}
 	return r.Append(b)
 }

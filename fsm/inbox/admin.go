@@ -41,7 +41,7 @@ func (x *call) applyVerdict(r *Record, s *StopRecord) Decision {
 	default:
 		next.State = Dead
 		d := x.deadLetterRejected(&next, ReasonResolved, c)
-		d.Answer.Status = Changed
+		d.Response.Status = Changed
 		return d
 	}
 	return respond(responseFor(Changed, &next)).with(c)
@@ -50,7 +50,7 @@ func (x *call) applyVerdict(r *Record, s *StopRecord) Decision {
 func (x *call) setConsumer() Decision {
 	old, known := x.consumer, x.consumer != nil
 	if !known && !x.Declared {
-		return respond(Answer{Status: Changed})
+		return respond(Response{Status: Changed})
 	}
 	if !known && uint64(x.b.consumers.Len()) >= x.lim.Consumers {
 		return reject(&Problem{Full, x.lim.Consumers, "inbox_consumers"})
@@ -63,9 +63,9 @@ func (x *call) setConsumer() Decision {
 		}
 	}
 	if known && *old == *next {
-		return respond(Answer{Status: Changed})
+		return respond(Response{Status: Changed})
 	}
-	return respond(Answer{Status: Changed}).with(Change{consumer: next})
+	return respond(Response{Status: Changed}).with(Change{consumer: next})
 }
 
 // defaultSpans returns the retention periods of an undeclared consumer in scope s.
@@ -129,7 +129,7 @@ func (x *call) redrive() Decision {
 	if d.ReplacedBy != "" {
 		return reject(&Problem{KeyTaken, 0, DetailReplaced})
 	}
-	a := Answer{Status: Changed, Payload: d.Payload, PayloadBytes: d.PayloadBytes}
+	a := Response{Status: Changed, Payload: d.Payload, PayloadBytes: d.PayloadBytes}
 	if d.Redrive != "" {
 		if d.Redrive != x.RedriveKey || d.Redriven != x.NewMessage {
 			return reject(&Problem{KeyTaken, 0, "redrive_key"})
@@ -153,7 +153,7 @@ func (x *call) discard() Decision {
 	if d.Redrive != "" { // see siblingRedriven, which will no longer find it
 		c.closed = x.closeSiblings(d.Fingerprint, (*DeadLetter).open)
 	}
-	return respond(Answer{Status: Changed}).with(c)
+	return respond(Response{Status: Changed}).with(c)
 }
 
 func (x *call) attach() Decision {
@@ -166,5 +166,5 @@ func (x *call) attach() Decision {
 	if p := x.checkByteQuotas(uint64(len(next.Payload)-len(d.Payload)), true); p != nil {
 		return reject(p)
 	}
-	return respond(Answer{Status: Changed}).with(Change{letter: &next})
+	return respond(Response{Status: Changed}).with(Change{letter: &next})
 }

@@ -111,7 +111,7 @@ func (r *Record) WithoutResult() *Record {
 		return r
 	}
 	next := *r
-	next.Result, next.Answer, next.ResultGone = nil, nil, true
+	next.Result, next.Response, next.ResultGone = nil, nil, true
 	return &next
 }
 

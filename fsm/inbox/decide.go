@@ -8,7 +8,7 @@ import (
 
 // Decision holds the response to a call and the pending state change, which [Inbox.Commit] applies.
 type Decision struct {
-	Answer Answer
+	Response Response
 	// Problem is set if the call was rejected. In that case, the Answer field is meaningless.
 	Problem *Problem
 	// Run is true if the caller must run the transaction and call [Decision.Ran] before committing.
@@ -23,7 +23,7 @@ type Decision struct {
 }
 
 func reject(p *Problem) Decision          { return Decision{Problem: p} }
-func respond(a Answer) Decision           { return Decision{Answer: a} }
+func respond(a Response) Decision         { return Decision{Response: a} }
 func (d Decision) with(c Change) Decision { d.Change = c; return d }
 
 // RecordFailed makes [Decision.Ran] complete the message even if it is given failed comparisons.
@@ -32,17 +32,17 @@ func (d *Decision) RecordFailed() { d.recordFailed = true }
 // Ran records the message's result, the transaction's encoded response, and whether the
 // transaction's comparisons succeeded. It returns a problem if the result and the response together
 // exceed lim.ResultBytes. The caller must not modify the answer slice afterwards.
-func (d *Decision) Ran(lim *Limits, result, answer []byte, succeeded bool) *Problem {
+func (d *Decision) Ran(lim *Limits, result, response []byte, succeeded bool) *Problem {
 	if !succeeded && !d.recordFailed {
-		d.Answer, d.Change = Answer{Status: CompareFailed}, Change{}
+		d.Response, d.Change = Response{Status: CompareFailed}, Change{}
 		return nil
 	}
-	if uint64(len(result)+len(answer)) > lim.ResultBytes {
+	if uint64(len(result)+len(response)) > lim.ResultBytes {
 		return &Problem{ResultTooLarge, lim.ResultBytes, "result"}
 	}
 	r := d.Change.record
-	r.Result, r.Answer, r.Succeeded = clone(result), answer, succeeded
-	d.Answer.Result = r.Result
+	r.Result, r.Response, r.Succeeded = clone(result), response, succeeded
+	d.Response.Result = r.Result
 	return nil
 }
 
@@ -68,7 +68,7 @@ func (b *Inbox) Decide(at Moment, lim *Limits, c *Call) Decision {
 	}
 	d := x.decide()
 	if !lim.TrackFailures {
-		d.Answer.MaybeSent, d.Answer.SameSequence = false, false
+		d.Response.MaybeSent, d.Response.SameSequence = false, false
 	}
 	return d
 }
@@ -119,7 +119,7 @@ func (x *call) replay(r *Record) Decision {
 	if r.State.terminal() {
 		a.Until = r.Since + x.b.retentionFor(r.ConsumerKey, KindRecord)
 	}
-	return Decision{Answer: a, Stored: r.Answer, Succeeded: r.Succeeded}
+	return Decision{Response: a, Stored: r.Response, Succeeded: r.Succeeded}
 }
 
 // decideExisting handles the cases in which a delivery cannot proceed:
@@ -164,7 +164,7 @@ func (x *call) decideDeadLettered() (Decision, bool) {
 	if d.Retried {
 		return Decision{}, false
 	}
-	a := Answer{Status: Conflict}
+	a := Response{Status: Conflict}
 	if d.Reason != ReasonConflict {
 		a.Status = DeadMessage
 	}
@@ -193,7 +193,7 @@ func (x *call) process() Decision {
 	if p := x.admit(r, next, &c, len(x.Result)); p != nil {
 		return reject(p)
 	}
-	return Decision{Answer: responseFor(Processed, next), Run: true, Change: c, recordFailed: x.RecordFailed}
+	return Decision{Response: responseFor(Processed, next), Run: true, Change: c, recordFailed: x.RecordFailed}
 }
 
 func (x *call) begin() Decision {
@@ -251,7 +251,7 @@ func (x *call) countLostGrant(r *Record) {
 	r.Alone = x.Alone
 }
 
-func granted(r *Record) Answer {
+func granted(r *Record) Response {
 	a := responseFor(Granted, r)
 	a.Until, a.LostGrants, a.Crashes = r.Lease, r.LostGrants, r.Crashes
 	if r.External {
@@ -379,7 +379,7 @@ func (x *call) markStale(r, next *Record) Decision {
 // declineUnsequenced reports a message as stale without recording that; see [Call.SequenceUnset]. It
 // releases the caller's grant, if there is one.
 func (x *call) declineUnsequenced(next *Record) Decision {
-	d := respond(Answer{Status: StaleMessage, SameSequence: true})
+	d := respond(Response{Status: StaleMessage, SameSequence: true})
 	if x.Kind != Complete {
 		return d
 	}
@@ -449,7 +449,7 @@ func (x *call) conflict(r *Record) Decision {
 }
 
 // writeDeadLetter creates a dead letter, or counts another delivery of an existing one.
-func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Answer, c Change) Decision {
+func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Response, c Change) Decision {
 	if x.b.pinning {
 		next.Entity = cmp.Or(x.Entity, r.entityOf(next.Fingerprint), next.Entity)
 	}

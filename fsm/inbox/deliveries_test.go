@@ -92,7 +92,7 @@ type packet struct {
 
 // reply is a response in flight.
 type reply struct {
-	Answer
+	Response
 	to *packet
 }
 
@@ -248,10 +248,10 @@ func (w *simulation) applyPacket(t *rapid.T, i int) {
 	if rollDie(t, 5, "again") > 0 {
 		w.net = append(w.net[:i:i], w.net[i+1:]...)
 	}
-	d, ran := apply(w.b, w.stamp(), w.lim, &p.call, effect{answer: "ok"})
+	d, ran := apply(w.b, w.stamp(), w.lim, &p.call, effect{response: "ok"})
 	require.Nil(t, d.Problem, "%+v", d.Problem)
-	w.checkResponse(t, p, &d.Answer, ran)
-	switch r := (reply{d.Answer, p}); rollDie(t, 6, "answer") {
+	w.checkResponse(t, p, &d.Response, ran)
+	switch r := (reply{d.Response, p}); rollDie(t, 6, "answer") {
 	case 0:
 	case 1:
 		w.late = append(w.late, r)
@@ -261,7 +261,7 @@ func (w *simulation) applyPacket(t *rapid.T, i int) {
 }
 
 // checkResponse checks a response against the message's actual effects.
-func (w *simulation) checkResponse(t *rapid.T, p *packet, a *Answer, ran bool) {
+func (w *simulation) checkResponse(t *rapid.T, p *packet, a *Response, ran bool) {
 	d := p.from.d
 	w.seen[statusNames[a.Status]]++
 	require.LessOrEqual(t, a.Failures, a.Attempts, "a repeated call counted as another failure")
@@ -286,7 +286,7 @@ func (w *simulation) checkResponse(t *rapid.T, p *packet, a *Answer, ran bool) {
 	}
 }
 
-func (w *simulation) ran(t *rapid.T, p *packet, a *Answer) {
+func (w *simulation) ran(t *rapid.T, p *packet, a *Response) {
 	d := p.from.d
 	w.seen["effect"]++
 	d.effects, d.result = d.effects+1, string(a.Result)
@@ -383,13 +383,13 @@ func (w *simulation) settle(t *rapid.T) {
 func (w *simulation) finish(t *rapid.T, a *attempt, c Call) Status {
 	for {
 		w.send(a, c)
-		d, ran := apply(w.b, w.stamp(), w.lim, &c, effect{answer: "ok"})
+		d, ran := apply(w.b, w.stamp(), w.lim, &c, effect{response: "ok"})
 		require.Nil(t, d.Problem)
-		w.checkResponse(t, a.last, &d.Answer, ran)
-		if c.Kind != Begin || d.Answer.Status != Granted {
-			return d.Answer.Status
+		w.checkResponse(t, a.last, &d.Response, ran)
+		if c.Kind != Begin || d.Response.Status != Granted {
+			return d.Response.Status
 		}
-		w.receive(reply{d.Answer, a.last})
+		w.receive(reply{d.Response, a.last})
 		w.act(t, a)
 		c = Call{Kind: Complete, Key: a.d.Key, Fence: a.fence}
 	}

@@ -15,7 +15,7 @@ var sampleConsumer = ConsumerKey{ScopeUser, "payments"}
 func sampleRecord() *Record {
 	return &Record{Key: Key{sampleConsumer, "order-1"}, State: Completed, Fingerprint: "f", Fence: 2, Owner: [16]byte{1}, Lease: 30, Attempts: 2,
 		External: true, Span: 100, FirstTime: 10, FirstWall: 5010, MaybeSent: true, Created: 9, Since: 25, Entity: "account", Sequence: 4,
-		Correlation: "trace", Succeeded: true, Result: []byte("result"), Answer: []byte("answer"),
+		Correlation: "trace", Succeeded: true, Result: []byte("result"), Response: []byte("answer"),
 		Failures: 2, LastError: "timeout", LostGrants: 2, Crashes: 1}
 }
 
@@ -109,7 +109,7 @@ func recordBuilder[T any](kind byte, sample func() *T, encode func(*T, []byte) [
 func TestLoadRejectsInvalidRecords(t *testing.T) {
 	message := recordBuilder(KindRecord, sampleRecord, (*Record).Append)
 	open := func(f func(*Record)) record {
-		return message(func(r *Record) { r.State, r.Succeeded, r.Result, r.Answer = InProgress, false, nil, nil; f(r) })
+		return message(func(r *Record) { r.State, r.Succeeded, r.Result, r.Response = InProgress, false, nil, nil; f(r) })
 	}
 	entity := recordBuilder(KindEntity, sampleEntity, (*Entity).Append)
 	letter := recordBuilder(KindDeadLetter, sampleLetter, (*DeadLetter).Append)

@@ -18,7 +18,7 @@ func (r *Record) grantReleased() bool { return r.Owner == [16]byte{} }
 func (x *call) fenced(r *Record) Decision {
 	switch {
 	case r == nil:
-		return respond(Answer{Status: Fenced})
+		return respond(Response{Status: Fenced})
 	case r.Fence == x.Fence && (r.State.terminal() || (r.State == Uncertain && x.Kind == Extend)):
 		return x.replay(r)
 	}
@@ -58,7 +58,7 @@ func (x *call) complete() Decision {
 	next.State = Completed
 	c := Change{record: &next}
 	x.advanceEntity(&next, &c)
-	return Decision{Answer: responseFor(Processed, &next), Run: true, Change: c, recordFailed: x.RecordFailed}
+	return Decision{Response: responseFor(Processed, &next), Run: true, Change: c, recordFailed: x.RecordFailed}
 }
 
 // abandon evaluates Abandon and Release calls. NotSent applies only to the caller's own grant: if

@@ -110,16 +110,16 @@ func FuzzDecodeCall(f *testing.F) {
 		require.Equal(t, input, c.Append(nil))
 		b := inboxWithConsumer(t)
 		for range 2 {
-			apply(b, Moment{Time: 5, Wall: 5000, EntryWall: 5000}, testLimits(), &c, effect{answer: "ok"})
+			apply(b, Moment{Time: 5, Wall: 5000, EntryWall: 5000}, testLimits(), &c, effect{response: "ok"})
 			checkInvariants(t, b)
 			require.Equal(t, b.Digest(), reload(t, b).Digest())
 		}
 	})
 }
 
-// FuzzDecodeAnswer checks that every decodable response has exactly one encoding.
-func FuzzDecodeAnswer(f *testing.F) {
-	a := Answer{Status: Granted, Fence: 1, Until: 2, Attempts: 3, Since: 4, Result: []byte("r"), Downstream: "d", WantsPayload: true, Payload: []byte("p"), PayloadBytes: 5}
+// FuzzDecodeResponse checks that every decodable response has exactly one encoding.
+func FuzzDecodeResponse(f *testing.F) {
+	a := Response{Status: Granted, Fence: 1, Until: 2, Attempts: 3, Since: 4, Result: []byte("r"), Downstream: "d", WantsPayload: true, Payload: []byte("p"), PayloadBytes: 5}
 	f.Add(a.Append(nil))
 	a.Failures, a.MaybeSent, a.SameSequence = 6, true, true
 	f.Add(a.Append(nil))
@@ -127,7 +127,7 @@ func FuzzDecodeAnswer(f *testing.F) {
 	f.Add(a.Append(nil))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		r := canon.NewReader(input)
-		if a := DecodeAnswer(r); r.Done() == nil {
+		if a := DecodeResponse(r); r.Done() == nil {
 			require.Equal(t, input, a.Append(nil))
 		}
 	})

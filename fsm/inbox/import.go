@@ -109,7 +109,7 @@ func (b *Inbox) checkImportedRecord(lim *Limits, item Item) ImportStatus {
 		return ImportUnfinished
 	case exists || b.hasLetter(r.Key, r.State == Stale): // A dead letter outlasts its record, and can still be run.
 		return ImportDead
-	case uint64(len(r.Result)+len(r.Answer)) > lim.ResultBytes:
+	case uint64(len(r.Result)+len(r.Response)) > lim.ResultBytes:
 		return ImportTooLarge
 	}
 	return Imported

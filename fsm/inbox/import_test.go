@@ -68,7 +68,7 @@ func TestImportedInboxDecidesLikeItsSource(t *testing.T) {
 		source, target, random, now := New(), New(), rand.New(rand.NewPCG(seed, 0)), uint64(0)
 		for range 1 + random.IntN(80) {
 			calls := possibleCalls(source, keys[random.IntN(2)], contents[random.IntN(3)], random.Uint64N(3))
-			apply(source, Moment{Time: now}, lim, &calls[random.IntN(len(calls))], effect{answer: "ok"})
+			apply(source, Moment{Time: now}, lim, &calls[random.IntN(len(calls))], effect{response: "ok"})
 			now += []uint64{0, 0, 0, 0, 5, 5, 20, 400}[random.IntN(8)]
 			removeDue(source, now, 10)
 		}
@@ -86,7 +86,7 @@ func TestImportedInboxDecidesLikeItsSource(t *testing.T) {
 					continue // The dead letter of a completed message is left out.
 				}
 				require.Equal(t, essenceOf(want), essenceOf(got), "seed %d: %+v", seed, c)
-				seen[want.Answer.Status] = true
+				seen[want.Response.Status] = true
 			}
 		}
 	}
@@ -96,7 +96,7 @@ func TestImportedInboxDecidesLikeItsSource(t *testing.T) {
 }
 
 func essenceOf(d Decision) []any {
-	a := d.Answer
+	a := d.Response
 	return []any{d.Problem, d.Stored, d.Succeeded, a.Status, a.Result, a.Stopped, a.Attempts, a.Failures, a.Crashes, a.LostGrants}
 }
 

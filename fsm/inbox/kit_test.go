@@ -17,8 +17,8 @@ func testLimits() *Limits {
 
 // effect is the simulated outcome of a message's transaction.
 type effect struct {
-	answer string
-	fails  bool
+	response string
+	fails    bool
 }
 
 // apply evaluates and commits a call, as the state machine does. The ran result reports whether the
@@ -26,7 +26,7 @@ type effect struct {
 func apply(b *Inbox, at Moment, lim *Limits, c *Call, e effect) (d Decision, ran bool) {
 	d = b.Decide(at, lim, c)
 	if d.Problem == nil && d.Run {
-		d.Problem = d.Ran(lim, c.Result, []byte(e.answer), !e.fails)
+		d.Problem = d.Ran(lim, c.Result, []byte(e.response), !e.fails)
 	}
 	if d.Problem != nil {
 		return d, false
@@ -37,7 +37,7 @@ func apply(b *Inbox, at Moment, lim *Limits, c *Call, e effect) (d Decision, ran
 		}
 	}
 	b.Commit(&d.Change)
-	return d, d.Run && d.Answer.Status == Processed
+	return d, d.Run && d.Response.Status == Processed
 }
 
 // removeDue removes expired items, up to the given budget, as applying a log entry does.

@@ -89,20 +89,20 @@ func (w *world) call(t *rapid.T) {
 		}
 	}
 	want, code := w.oracleResponse(&c)
-	got, _ := apply(w.b, w.at, w.lim, &c, effect{answer: "ok"})
+	got, _ := apply(w.b, w.at, w.lim, &c, effect{response: "ok"})
 	if got.Problem != nil {
 		w.codes[got.Problem.Code]++
 		require.Equal(t, code, got.Problem.Code, "%+v", c)
 		return
 	}
-	w.statuses[got.Answer.Status]++
-	require.Zero(t, code, "%+v: %+v", c, got.Answer)
-	require.Equal(t, string(want.Result), string(got.Answer.Result))
-	want.Result, got.Answer.Result = nil, nil
-	require.Equal(t, want, got.Answer, "%+v at %+v", c, w.at)
+	w.statuses[got.Response.Status]++
+	require.Zero(t, code, "%+v: %+v", c, got.Response)
+	require.Equal(t, string(want.Result), string(got.Response.Result))
+	want.Result, got.Response.Result = nil, nil
+	require.Equal(t, want, got.Response, "%+v at %+v", c, w.at)
 }
 
-func (w *world) oracleResponse(c *Call) (Answer, Code) {
+func (w *world) oracleResponse(c *Call) (Response, Code) {
 	switch c.Kind {
 	case Process, Begin:
 		return w.o.deliver(w.at, w.lim, c)

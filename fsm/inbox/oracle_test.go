@@ -78,8 +78,8 @@ func (m *messageHistory) withinWindow(at Moment, lim *Limits, lease, span uint64
 	return at.Wall+lease+lim.MaxSkew <= all[0].wall+span && at.Time+lease <= all[0].time+span
 }
 
-func (m *messageHistory) response(s Status) Answer {
-	a := Answer{Status: s, Fence: m.fence, Attempts: uint64(len(m.grants)), Since: m.since}
+func (m *messageHistory) response(s Status) Response {
+	a := Response{Status: s, Fence: m.fence, Attempts: uint64(len(m.grants)), Since: m.since}
 	switch {
 	case s == Processed && m.resultGone:
 		a.Status = DuplicateResultGone
@@ -106,7 +106,7 @@ func (m *messageHistory) response(s Status) Answer {
 
 // replay responds to a delivery of a message that must not run again. For a finished message, the
 // response includes the time at which its key expires.
-func (o *oracle) replay(m *messageHistory) Answer {
+func (o *oracle) replay(m *messageHistory) Response {
 	a := m.response(m.end)
 	if m.end != UncertainMessage {
 		a.Until = m.since + o.consumers[m.call.ConsumerKey].Retention
@@ -148,7 +148,7 @@ func (m *messageHistory) holds(at Moment, lim *Limits, c *Call) bool {
 }
 
 // wait asks for a later delivery of a message, whose history may be nil.
-func (m *messageHistory) wait(until uint64) Answer {
+func (m *messageHistory) wait(until uint64) Response {
 	a := cmp.Or(m, &messageHistory{}).response(InProgressMessage)
 	a.Until = until
 	return a
@@ -169,20 +169,20 @@ func (o *oracle) entityLeasedUntil(at Moment, lim *Limits, c *Call, external boo
 }
 
 // stop handles Stop and Unstop.
-func (o *oracle) stop(lim *Limits, c *Call) (Answer, Code) {
+func (o *oracle) stop(lim *Limits, c *Call) (Response, Code) {
 	switch m := o.find(c.Key); {
 	case c.Kind == Unstop:
 		o.unstop(c.Key)
 	case m != nil && (m.end == Processed || m.end == StaleMessage):
-		return Answer{}, NotResolvable
+		return Response{}, NotResolvable
 	case !slices.Contains(o.stops, c.Key):
 		if code := o.addConsumer(lim, c); code != 0 {
-			return Answer{}, code
+			return Response{}, code
 		}
 		o.fence++
 		o.stops = append(o.stops, c.Key)
 	}
-	return Answer{Status: Changed}, 0
+	return Response{Status: Changed}, 0
 }
 
 func (o *oracle) unstop(k Key) {
@@ -191,7 +191,7 @@ func (o *oracle) unstop(k Key) {
 }
 
 // deliver handles Process and Begin.
-func (o *oracle) deliver(at Moment, lim *Limits, c *Call) (Answer, Code) {
+func (o *oracle) deliver(at Moment, lim *Limits, c *Call) (Response, Code) {
 	m := o.find(c.Key)
 	lease := cmp.Or(c.Lease, lim.Lease)
 	if m != nil && m.holds(at, lim, c) {
@@ -227,20 +227,20 @@ func (o *oracle) deliver(at Moment, lim *Limits, c *Call) (Answer, Code) {
 		return m.response(UncertainMessage), 0
 	case o.isSuperseded(c):
 	case lease > lim.MaxLease:
-		return Answer{}, Invalid
+		return Response{}, Invalid
 	case c.External && !pending && c.Span != 0 && c.Span < max(2*lim.MaxSkew, lease+lim.MaxSkew):
-		return Answer{}, SpanTooShort
+		return Response{}, SpanTooShort
 	case c.External && !pending && c.Span != 0 && at.Wall+lease+lim.MaxSkew > at.EntryWall+c.Span:
-		return Answer{}, ClockBehind
+		return Response{}, ClockBehind
 	}
 	if m == nil {
 		if code := o.admit(lim, c); code != 0 {
-			return Answer{}, code
+			return Response{}, code
 		}
 		m = &messageHistory{}
 		o.messages = append(o.messages, m)
 	} else if c.Entity != m.call.Entity && !o.entityFits(lim, c) {
-		return Answer{}, Full
+		return Response{}, Full
 	}
 	if lim.TrackLeases && len(m.grants) > 0 && !m.released && m.last().owner != c.Owner {
 		m.last().lost = true
@@ -249,7 +249,7 @@ func (o *oracle) deliver(at Moment, lim *Limits, c *Call) (Answer, Code) {
 }
 
 // take marks a delivered message as stale, processes it or grants it.
-func (o *oracle) take(at Moment, c *Call, m *messageHistory, lease uint64) Answer {
+func (o *oracle) take(at Moment, c *Call, m *messageHistory, lease uint64) Response {
 	known := m.call.Message != ""
 	m.call, m.since, m.released, m.leaseEnded = *c, at.Time, false, false
 	switch {
@@ -270,7 +270,7 @@ func (o *oracle) take(at Moment, c *Call, m *messageHistory, lease uint64) Answe
 }
 
 // finish marks a message as processed.
-func (o *oracle) finish(at Moment, c *Call, m *messageHistory) Answer {
+func (o *oracle) finish(at Moment, c *Call, m *messageHistory) Response {
 	m.end, m.since, m.result = Processed, at.Time, string(c.Result)
 	o.advanceEntity(&m.call, at.Time)
 	o.unstop(m.call.Key)
@@ -307,7 +307,7 @@ func (o *oracle) entityFits(lim *Limits, c *Call) bool {
 		slices.ContainsFunc(o.entities, func(e *Entity) bool { return e.ConsumerKey == c.ConsumerKey && e.Entity == c.Entity })
 }
 
-func (o *oracle) conflict(at Moment, lim *Limits, c *Call, m *messageHistory) (Answer, Code) {
+func (o *oracle) conflict(at Moment, lim *Limits, c *Call, m *messageHistory) (Response, Code) {
 	a := m.response(Conflict)
 	a.WantsPayload = true
 	for _, d := range o.letters {
@@ -318,18 +318,18 @@ func (o *oracle) conflict(at Moment, lim *Limits, c *Call, m *messageHistory) (A
 		}
 	}
 	if uint64(len(o.letters)) >= lim.Letters {
-		return Answer{}, Full
+		return Response{}, Full
 	}
 	o.letters = append(o.letters, &DeadLetter{Key: c.Key, Fingerprint: c.Fingerprint, Count: 1, First: at.Time, Last: at.Time})
 	return a, 0
 }
 
 // useGrant handles the calls that need a grant: Extend, Complete and Abandon.
-func (o *oracle) useGrant(at Moment, lim *Limits, c *Call) (Answer, Code) {
+func (o *oracle) useGrant(at Moment, lim *Limits, c *Call) (Response, Code) {
 	m := o.find(c.Key)
 	switch {
 	case m == nil:
-		return Answer{Status: Fenced}, 0
+		return Response{Status: Fenced}, 0
 	case m.fence != c.Fence:
 		return m.response(Fenced), 0
 	case m.end != 0 && (m.end != UncertainMessage || c.Kind == Extend):
@@ -359,10 +359,10 @@ func (o *oracle) useGrant(at Moment, lim *Limits, c *Call) (Answer, Code) {
 	return m.response(m.end), 0
 }
 
-func (o *oracle) extend(at Moment, lim *Limits, c *Call, m *messageHistory) (Answer, Code) {
+func (o *oracle) extend(at Moment, lim *Limits, c *Call, m *messageHistory) (Response, Code) {
 	lease, g := cmp.Or(c.Lease, lim.Lease), m.last()
 	if lease > lim.MaxLease {
-		return Answer{}, Invalid
+		return Response{}, Invalid
 	}
 	stopped := slices.Contains(o.stops, c.Key)
 	overtaken := lim.TrackLeases && !m.leased(at) &&
@@ -376,7 +376,7 @@ func (o *oracle) extend(at Moment, lim *Limits, c *Call, m *messageHistory) (Ans
 	return m.response(Granted), 0
 }
 
-func (o *oracle) abandon(at Moment, c *Call, m *messageHistory) Answer {
+func (o *oracle) abandon(at Moment, c *Call, m *messageHistory) Response {
 	g := m.last()
 	earlier := len(m.grantsSinceFirstSend()) > 1
 	switch {
@@ -393,19 +393,19 @@ func (o *oracle) abandon(at Moment, c *Call, m *messageHistory) Answer {
 }
 
 // resolve applies an operator's verdict to an uncertain or stopped message.
-func (o *oracle) resolve(at Moment, c *Call) (Answer, Code) {
+func (o *oracle) resolve(at Moment, c *Call) (Response, Code) {
 	m, stopped := o.find(c.Key), slices.Contains(o.stops, c.Key)
 	switch {
 	case m == nil && !stopped:
-		return Answer{}, NotFound
+		return Response{}, NotFound
 	case m == nil && c.Verdict == WasNotApplied:
 		o.unstop(c.Key)
-		return Answer{Status: Changed}, 0
+		return Response{Status: Changed}, 0
 	case m == nil:
 		m = &messageHistory{call: Call{Key: c.Key}, anyContent: true}
 		o.messages = append(o.messages, m)
 	case m.end != UncertainMessage && (m.end != 0 || (m.grantsSinceFirstSend() == nil && !stopped)), at.Time < m.last().until:
-		return Answer{}, NotResolvable
+		return Response{}, NotResolvable
 	}
 	o.fence++
 	m.fence, m.since = o.fence, at.Time
@@ -418,14 +418,14 @@ func (o *oracle) resolve(at Moment, c *Call) (Answer, Code) {
 		}
 		o.unstop(c.Key)
 	}
-	return Answer{Status: Changed, Fence: m.fence, Attempts: uint64(len(m.grants)), Since: at.Time}, 0
+	return Response{Status: Changed, Fence: m.fence, Attempts: uint64(len(m.grants)), Since: at.Time}, 0
 }
 
 // declare sets a consumer's retention periods, or resets them to the defaults.
-func (o *oracle) declare(lim *Limits, c *Call) (Answer, Code) {
+func (o *oracle) declare(lim *Limits, c *Call) (Response, Code) {
 	old := o.consumers[c.ConsumerKey]
 	if c.Declared && old == nil && uint64(len(o.consumers)) >= lim.Consumers {
-		return Answer{}, Full
+		return Response{}, Full
 	}
 	if c.Declared {
 		o.consumers[c.ConsumerKey] = &Consumer{c.ConsumerKey, c.Spans, true}
@@ -433,7 +433,7 @@ func (o *oracle) declare(lim *Limits, c *Call) (Answer, Code) {
 		o.consumers[c.ConsumerKey] = &Consumer{c.ConsumerKey, Spans{lim.Retention, lim.Retention, 0, lim.Retention}, false}
 	}
 	o.sweep()
-	return Answer{Status: Changed}, 0
+	return Response{Status: Changed}, 0
 }
 
 // item is a pending expiry: a deadline and the action to perform at that time.

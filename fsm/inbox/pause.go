@@ -75,7 +75,7 @@ func (x *call) pause() Decision {
 			return reject(p)
 		}
 	}
-	return respond(Answer{Status: Changed}).with(c)
+	return respond(Response{Status: Changed}).with(c)
 }
 
 func (b *Inbox) changePause(c pauseChange) {

@@ -20,7 +20,7 @@ func TestEntityQuotaAppliesToExistingMessages(t *testing.T) {
 	for i := range 3 * lim.Entities {
 		key := Key{Message: fmt.Sprint(i)}
 		grant := call(Call{Kind: Begin, Key: key, Owner: [16]byte{1}})
-		require.Equal(t, Abandoned, call(Call{Kind: Abandon, Key: key, Fence: grant.Answer.Fence}).Answer.Status)
+		require.Equal(t, Abandoned, call(Call{Kind: Abandon, Key: key, Fence: grant.Response.Fence}).Response.Status)
 		done := call(Call{Kind: Process, Key: key, Entity: key.Message})
 		require.Equal(t, i >= lim.Entities, done.Problem != nil, "entity %d", i)
 		at.Time += 100

@@ -200,12 +200,12 @@ type Record struct {
 	// Correlation is the caller's correlation ID, for logs.
 	Correlation string
 	// Result is the caller's result. Answer is the encoded response to the transaction.
-	Result, Answer []byte
+	Result, Response []byte
 }
 
 func (r *Record) size() uint64 {
 	return Overhead + uint64(len(r.Name)+len(r.Message)+len(r.Fingerprint)+len(r.Entity)+len(r.Correlation)+
-		len(r.Result)+len(r.Answer)+len(r.LastError))
+		len(r.Result)+len(r.Response)+len(r.LastError))
 }
 
 // EffectUnknown reports whether the message is unfinished and a previous attempt may have had an
@@ -215,7 +215,7 @@ func (r *Record) EffectUnknown() bool {
 }
 
 // hasResult reports whether the record stores a result. Only completed records do.
-func (r *Record) hasResult() bool { return len(r.Result)+len(r.Answer) > 0 }
+func (r *Record) hasResult() bool { return len(r.Result)+len(r.Response) > 0 }
 
 // Append appends the canonical encoding of the record.
 func (r *Record) Append(b []byte) []byte { return r.AppendValue(r.Key.append(b)) }
@@ -235,7 +235,7 @@ func (r *Record) AppendValue(b []byte) []byte {
 	b = canon.AppendBytes(b, r.Entity)
 	b = canon.AppendBytes(b, r.Correlation)
 	b = canon.AppendBytes(b, r.Result)
-	b = canon.AppendBytes(b, r.Answer)
+	b = canon.AppendBytes(b, r.Response)
 	// Each feature level's fields are omitted unless needed, to keep the encoding of lower levels.
 	if r.Failures > 0 || r.hasLevel4Fields() {
 		b = canon.AppendBytes(canon.AppendUint(b, r.Failures), r.LastError)
@@ -273,7 +273,7 @@ func decodeValue(k Key, in *canon.Reader) *Record {
 		*f = in.Bool()
 	}
 	r.Entity, r.Correlation = string(in.Bytes(MaxMessageKeyBytes)), string(in.Bytes(MaxLabelBytes))
-	r.Result, r.Answer = clone(in.Bytes(MaxBlobBytes)), clone(in.Bytes(MaxBlobBytes))
+	r.Result, r.Response = clone(in.Bytes(MaxBlobBytes)), clone(in.Bytes(MaxBlobBytes))
 	if in.Len() > 0 {
 		r.Failures, r.LastError = in.Uint(), string(in.Bytes(MaxLabelBytes))
 		requireCanonical(in, r.Failures > 0 || in.Len() > 0)

@@ -59,9 +59,9 @@ func (s Status) Settled() bool {
 	return false
 }
 
-// Answer is the response to a call and corresponds to InboxResult in the protocol. The response to
-// the message's transaction is separate; see [Record.Answer].
-type Answer struct {
+// Response is the response to a call and corresponds to InboxResult in the protocol. The response to
+// the message's transaction is separate; see [Record.Response].
+type Response struct {
 	Status Status
 	// Fence is the message's current fencing token. If the status is Granted, the token belongs to
 	// the caller.
@@ -100,7 +100,7 @@ type Answer struct {
 }
 
 // Append appends the canonical encoding of the response to b.
-func (a *Answer) Append(b []byte) []byte {
+func (a *Response) Append(b []byte) []byte {
 	b = append(b, byte(a.Status))
 	for _, n := range a.numbers() {
 		b = canon.AppendUint(b, *n)
@@ -121,17 +121,17 @@ func (a *Answer) Append(b []byte) []byte {
 	return b
 }
 
-func (a *Answer) hasLevel3Fields() bool { return a.Failures > 0 || a.MaybeSent || a.SameSequence }
+func (a *Response) hasLevel3Fields() bool { return a.Failures > 0 || a.MaybeSent || a.SameSequence }
 
-func (a *Answer) hasLevel4Fields() bool { return a.LostGrants > 0 || a.Crashes > 0 || a.Stopped }
+func (a *Response) hasLevel4Fields() bool { return a.LostGrants > 0 || a.Crashes > 0 || a.Stopped }
 
-func (a *Answer) numbers() [5]*uint64 {
+func (a *Response) numbers() [5]*uint64 {
 	return [...]*uint64{&a.Fence, &a.Until, &a.Attempts, &a.Since, &a.PayloadBytes}
 }
 
-// DecodeAnswer decodes the rest of r as a response. Byte slices in the result alias the input.
-func DecodeAnswer(r *canon.Reader) *Answer {
-	a := &Answer{Status: Status(r.Byte())}
+// DecodeResponse decodes the rest of r as a response. Byte slices in the result alias the input.
+func DecodeResponse(r *canon.Reader) *Response {
+	a := &Response{Status: Status(r.Byte())}
 	for _, n := range a.numbers() {
 		*n = r.Uint()
 	}
@@ -157,15 +157,15 @@ func DecodeAnswer(r *canon.Reader) *Answer {
 }
 
 // responseFor returns a response with the given status that describes r.
-func responseFor(status Status, r *Record) Answer {
-	return Answer{Status: status, Fence: r.Fence, Attempts: r.Attempts, Since: r.Since,
+func responseFor(status Status, r *Record) Response {
+	return Response{Status: status, Fence: r.Fence, Attempts: r.Attempts, Since: r.Since,
 		Failures: r.Failures, MaybeSent: r.EffectUnknown()}
 }
 
 // waitResponse asks a worker to deliver a message again at the given cluster time. The message's
 // record r may be nil.
-func waitResponse(r *Record, until uint64) Answer {
-	a := Answer{Status: InProgressMessage}
+func waitResponse(r *Record, until uint64) Response {
+	a := Response{Status: InProgressMessage}
 	if r != nil {
 		a = responseFor(InProgressMessage, r)
 	}
@@ -174,7 +174,7 @@ func waitResponse(r *Record, until uint64) Answer {
 }
 
 // replayResponse returns the response to a delivery of a message that must not run again.
-func replayResponse(r *Record) Answer {
+func replayResponse(r *Record) Response {
 	switch {
 	case r.State == Uncertain:
 		return responseFor(UncertainMessage, r)

@@ -11,7 +11,7 @@ func (x *call) retry() Decision {
 	r, exists := x.b.record(&x.Key)
 	switch {
 	case d.ReplacedBy != "" && d.ReplacedBy == x.NewFingerprint:
-		return respond(Answer{Status: Changed})
+		return respond(Response{Status: Changed})
 	case d.ReplacedBy != "":
 		return reject(&Problem{KeyTaken, 0, DetailReplaced})
 	case d.Redrive != "":
@@ -48,7 +48,7 @@ func (x *call) withdrawRejection(r *Record) Decision {
 	if r != nil && r.State == Dead && r.AnyFingerprint {
 		c.forget = r
 	}
-	return respond(Answer{Status: Changed}).with(c)
+	return respond(Response{Status: Changed}).with(c)
 }
 
 // replace admits a corrected body in place of the rejected message d. Both are the same business

@@ -141,7 +141,7 @@ func (s *script) args(t *testing.T, td *datadriven.TestData, kind Kind) (c *Call
 	numbers := map[string]*uint64{"fence": &c.Fence, "lease": &c.Lease, "span": &c.Span, "sequence": &c.Sequence, "length": &c.PayloadBytes,
 		"retention": &c.Spans.Retention, "results": &c.Spans.ResultRetention, "horizon": &c.Spans.Horizon, "entities": &c.Spans.EntityRetention}
 	texts := map[string]*string{"consumer": &c.Name, "key": &c.Message, "content": &c.Fingerprint, "entity": &c.Entity, "id": &c.Correlation,
-		"reason": &c.Reason, "new": &c.NewMessage, "request": &c.RedriveKey, "answer": &e.answer, "to": &c.NewFingerprint}
+		"reason": &c.Reason, "new": &c.NewMessage, "request": &c.RedriveKey, "answer": &e.response, "to": &c.NewFingerprint}
 	flags := map[string]*bool{"external": &c.External, "record": &c.RecordFailed, "not-sent": &c.NotSent, "give-up": &c.GiveUp, "fails": &e.fails,
 		"alone": &c.Alone}
 	times = 1
@@ -220,7 +220,7 @@ func formatDecision(d *Decision) string {
 	if p := d.Problem; p != nil {
 		return strings.TrimSuffix(fmt.Sprintf("refused: %s: %s limit=%d", codeNames[p.Code], p.Detail, p.Limit), " limit=0")
 	}
-	a := &d.Answer
+	a := &d.Response
 	out := statusNames[a.Status]
 	for _, f := range []struct {
 		name  string

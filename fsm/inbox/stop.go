@@ -59,7 +59,7 @@ func (x *call) stop() Decision {
 		return reject(&Problem{NotResolvable, 0, DetailFinished})
 	}
 	if _, stopped := x.b.Stopped(x.Key); stopped {
-		return respond(Answer{Status: Changed})
+		return respond(Response{Status: Changed})
 	}
 	if x.b.stops.Len() >= MaxStops {
 		return reject(&Problem{Full, MaxStops, DetailStops})
@@ -69,12 +69,12 @@ func (x *call) stop() Decision {
 	if p := x.ensureConsumer(&c); p != nil {
 		return reject(p)
 	}
-	return respond(Answer{Status: Changed}).with(c)
+	return respond(Response{Status: Changed}).with(c)
 }
 
 func (x *call) unstop() Decision {
 	s, _ := x.b.Stopped(x.Key)
-	return respond(Answer{Status: Changed}).with(Change{unstop: s})
+	return respond(Response{Status: Changed}).with(Change{unstop: s})
 }
 
 // decideStopped makes a delivery of a stopped message wait, whatever its fingerprint. A dead

@@ -151,7 +151,7 @@ func (b *Inbox) switchRecentUsage(k ConsumerKey) {
 // retentionUsage returns the Usage.RecordTime and Usage.ByteTime of a message that has just finished.
 func (b *Inbox) retentionUsage(r *Record) Usage {
 	retention := float64(b.retentionFor(r.ConsumerKey, KindRecord))
-	result := uint64(len(r.Result) + len(r.Answer))
+	result := uint64(len(r.Result) + len(r.Response))
 	return Usage{RecordTime: retention,
 		ByteTime: float64(r.size()-result)*retention + float64(result)*float64(b.retentionFor(r.ConsumerKey, KindResult))}
 }

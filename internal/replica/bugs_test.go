@@ -38,7 +38,7 @@ func TestBugR10ResponsesAreRetainedForManyClients(t *testing.T) {
 		c.Crash(l)
 		l = c.Leader()
 		for i, me := range all {
-			SameAnswer(t, first[i], l.Do(me.Caller, Increment(1, "k")))
+			SameResponse(t, first[i], l.Do(me.Caller, Increment(1, "k")))
 		}
 		require.Equal(t, fmt.Sprint(clients), Value(t, l, "k"))
 	})
@@ -58,8 +58,8 @@ func TestBugR18StoredResponsesSurviveSnapshotInstallation(t *testing.T) {
 		second := l.Do(me.Caller, Increment(2, "k"))
 		c.Applied(lagging, l)
 		require.Positive(t, lagging.Stats().Restores, "a snapshot was installed")
-		SameAnswer(t, second, lagging.Do(me.Caller, Increment(2, "k")))
-		SameAnswer(t, first, lagging.Do(me.Caller, Increment(1, "k")))
+		SameResponse(t, second, lagging.Do(me.Caller, Increment(2, "k")))
+		SameResponse(t, first, lagging.Do(me.Caller, Increment(1, "k")))
 		require.Equal(t, int64(2), second.GetCommand().Ops[0].Number)
 	})
 }

@@ -22,7 +22,7 @@ func TestG1G3RetryIsDeduplicatedAfterLeaderCrash(t *testing.T) {
 		first := l.Do(me.Caller, Increment(1, "k"))
 		c.Crash(l)
 		l = c.Leader()
-		SameAnswer(t, first, l.Do(me.Caller, Increment(1, "k")))
+		SameResponse(t, first, l.Do(me.Caller, Increment(1, "k")))
 		require.Equal(t, "1", Value(t, l, "k"))
 	})
 }
@@ -44,7 +44,7 @@ func TestG1G3RetryIsDeduplicatedAfterClusterRestart(t *testing.T) {
 					c.Start(m)
 				}
 				l = c.Leader()
-				SameAnswer(t, first, l.Do(me.Caller, Increment(1, "k")))
+				SameResponse(t, first, l.Do(me.Caller, Increment(1, "k")))
 				require.Equal(t, "1", Value(t, l, "k"))
 			})
 		})
@@ -64,7 +64,7 @@ func TestG1G3RetryIsDeduplicatedAfterSnapshotIsInstalled(t *testing.T) {
 		want := l.View().Index()
 		require.Eventually(t, func() bool { return lagging.View().Index() >= want }, 30*time.Second, 10*time.Millisecond)
 		// The follower responds to the retry from the state that it restored from the snapshot.
-		SameAnswer(t, first, lagging.Do(me.Caller, Increment(1, "k")))
+		SameResponse(t, first, lagging.Do(me.Caller, Increment(1, "k")))
 		require.Equal(t, l.View().Digest(), lagging.View().Digest(), "G6")
 	})
 }
@@ -291,7 +291,7 @@ func TestG9UnacknowledgedResponsesAreLimitedPerClient(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_ANSWERS_FULL, refused.Code, "%d: %s", seq, refused.Message)
 		require.Equal(t, kvoncev1.Outcome_REFUSED, refused.Outcome)
 		require.Contains(t, refused.Message, "8388608", "the message includes the limit")
-		require.LessOrEqual(t, l.View().Registry().AnswerBytes(), uint64(8<<20))
+		require.LessOrEqual(t, l.View().Registry().ResponseBytes(), uint64(8<<20))
 		require.Equal(t, kvoncev1.Code_OK, l.Do(other.Caller, Increment(1, "k")).Code)
 		require.Equal(t, kvoncev1.Code_ANSWERS_FULL, swap(seq, 1).Code, "a retry is rejected too")
 		require.Equal(t, kvoncev1.Code_OK, swap(seq, seq).Code, "the first outstanding request is always accepted")

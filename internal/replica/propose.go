@@ -295,7 +295,7 @@ func (p *proposer) await(ctx context.Context, f raft.ApplyFuture, order []Propos
 		return fairqueue.NotMeasured
 	}
 	p.latency.Observe(p.now().Sub(began).Seconds())
-	faultpoint.Hit(faultpoint.BeforeAnswer)
+	faultpoint.Hit(faultpoint.BeforeResponse)
 	for i, x := range order {
 		switch r := &done.results[i]; {
 		case !r.Retry:

@@ -18,7 +18,7 @@ type Snapshot struct {
 }
 
 func residentBytes(s *fsm.State) int64 {
-	return int64(s.KeySpaceBytes() + s.Registry().AnswerBytes() + s.Inbox().MemoryBytes())
+	return int64(s.KeySpaceBytes() + s.Registry().ResponseBytes() + s.Inbox().MemoryBytes())
 }
 
 // snapshotOf returns the description of a snapshot of state s that has the given size.

@@ -124,12 +124,12 @@ func (f *fixture) archive() {
 }
 
 // redeliver delivers a message to a copy of the state and returns the response.
-func (f *fixture) redeliver(consumer, message string) (a *inbox.Answer, err error) {
+func (f *fixture) redeliver(consumer, message string) (a *inbox.Response, err error) {
 	err = inbox.CatchArchiveError(func() error {
 		s, entry := f.state.Copy(), fsm.Entry{Items: []fsm.Item{process(consumer, message, nil)}}
 		results, err := s.Apply(s.Index()+1, 1, entry.Encode(nil))
 		require.NoError(f.t, err)
-		response, err := results[0].Answer()
+		response, err := results[0].Response()
 		require.NoError(f.t, err)
 		a = response.Inbox
 		return nil

@@ -194,7 +194,7 @@ func (s *simulation) apply(n *simulatedNode) {
 		require.NoError(s.t, err)
 		for i := range results {
 			require.Equal(s.t, want.results[i].Decision, results[i].Decision, "entry %d", index)
-			if a, _ := results[i].Answer(); a != nil && a.Inbox != nil && a.Inbox.Status == inbox.Duplicate {
+			if a, _ := results[i].Response(); a != nil && a.Inbox != nil && a.Inbox.Status == inbox.Duplicate {
 				s.noteDuplicate(n, a.Inbox.Since)
 			}
 		}

@@ -65,7 +65,7 @@ func (s *summary) add(r *inbox.Record) {
 		q = &queueSummary{}
 		s.queues[r.Queue()] = q
 	}
-	result, limit := uint64(len(r.Result)+len(r.Answer)), max(minSpanBytes, s.total.Bytes/spanShare)
+	result, limit := uint64(len(r.Result)+len(r.Response)), max(minSpanBytes, s.total.Bytes/spanShare)
 	if q.rows = q.rows.add(r.Since, Size{1, r.Size() - result}, limit); result > 0 {
 		q.results = q.results.add(r.Since, Size{Bytes: result}, limit)
 	}

@@ -76,7 +76,7 @@ func workingSpaceOn(total uint64) uint64 { return min(workingSpace, total/4) }
 func snapshotBytes(view *fsm.State) uint64 {
 	_, unarchived := view.Inbox().Unarchived()
 	keys := view.KeySpaceBytes() - uint64(view.Keys())*keyMemoryOverhead
-	return keys + view.Registry().AnswerBytes() + view.Inbox().MemoryBytes() + unarchived
+	return keys + view.Registry().ResponseBytes() + view.Inbox().MemoryBytes() + unarchived
 }
 
 // Sample measures the free space, and passes the result on to the replica, which reclaims space

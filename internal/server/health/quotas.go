@@ -83,7 +83,7 @@ func usedQuotas(view *fsm.State, largest largestConsumers) []Quota {
 	}
 	l.add(fsm.KeySpaceBytes, view.KeySpaceBytes(), "")
 	l.add(fsm.MaxClients, uint64(registry.Clients()), "")
-	l.add(fsm.TotalAnswerBytes, registry.AnswerBytes(), "")
+	l.add(fsm.TotalAnswerBytes, registry.ResponseBytes(), "")
 	l.add(fsm.InboxRecords, stats.Records, "")
 	l.add(fsm.InboxBytes, stats.Bytes, "")
 	l.add(fsm.InboxConsumers, stats.Consumers, "")

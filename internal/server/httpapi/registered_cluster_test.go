@@ -151,7 +151,7 @@ func TestG1SequencedWritesRunOnceThroughAnyNode(t *testing.T) {
 		acknowledged.first = 6
 		c.want("400 INVALID refused", acknowledged.write(0, incr, ""))
 		c.want("200", acknowledged.call("POST /v1/clients/keepalive", ""))
-		require.Zero(t, leader.View().Registry().Answers())
+		require.Zero(t, leader.View().Registry().Responses())
 		c.want("409 STALE_SEQUENCE unknown final", c.at(leader).write(1, incr, ""))
 
 		foreign := c

@@ -47,7 +47,7 @@ func (a *admin) State(context.Context, *kvoncev1.StateRequest) (*kvoncev1.StateR
 		NodeId: a.service.self.ID, Leader: stats.Leader, Term: stats.Term, CommitIndex: stats.CommitIndex,
 		AppliedIndex: view.Index(), Digest: view.Digest(), DigestScheme: fsm.DigestScheme,
 		Restores: stats.Restores, Revision: view.Revision(), DigestAlarm: stats.DigestAlarm,
-		Clients: uint64(r.Clients()), Tombstones: uint64(r.Tombstones()), Answers: uint64(r.Answers()),
+		Clients: uint64(r.Clients()), Tombstones: uint64(r.Tombstones()), Answers: uint64(r.Responses()),
 		WallMs: wall.UnixMilli(),
 	}
 	if s.FirstLogIndex, s.LastLogIndex, err = k.LogOnDisk(); err == nil {

@@ -63,7 +63,7 @@ func isDeniedBatch(c *fsm.Command, err error) bool {
 
 // respondToBatch gives each message the response that it would have had as a single call.
 func (q *requestHandler) respondToBatch(claim access.Claim, r *fsm.Result) *kvoncev1.Response {
-	a, err := r.Answer()
+	a, err := r.Response()
 	if err != nil {
 		return responseTo(r)
 	}

@@ -244,7 +244,7 @@ func responseInto(out *kvoncev1.Response, r *fsm.Result) *kvoncev1.Response {
 		return out
 	}
 	out.Code = kvoncev1.Code_OK
-	a, err := r.Answer()
+	a, err := r.Response()
 	switch {
 	case err != nil:
 		out.Code, out.Message = kvoncev1.Code_ANSWER_GONE, err.Error()
@@ -268,7 +268,7 @@ func responseInto(out *kvoncev1.Response, r *fsm.Result) *kvoncev1.Response {
 }
 
 // exhaustedInboxQuota returns the name of the inbox's setting that a command would exceed, or "".
-func exhaustedInboxQuota(a *fsm.Answer) string {
+func exhaustedInboxQuota(a *fsm.Response) string {
 	name := strings.TrimPrefix(a.Detail, inbox.DetailShareOf)
 	if _, isSetting := fsm.SettingByName(name); !isSetting || a.Failure != inboxFailure(inbox.Full) {
 		return ""
@@ -286,7 +286,7 @@ func commandsToRaise(quota string) string {
 
 // detail returns a message suffix that names the offending field or limit, unless the message for
 // the code already names it.
-func detail(a *fsm.Answer) string {
+func detail(a *fsm.Response) string {
 	switch {
 	case a.Failure == fsm.InvalidSetting:
 		return ": " + rangeOf(a.Detail)
@@ -340,7 +340,7 @@ func rangeOf(name string) string {
 	return text
 }
 
-func failureMessage(a *fsm.Answer) string {
+func failureMessage(a *fsm.Response) string {
 	if text, ok := inboxMessages[a.Detail]; ok && a.Failure > fsm.InboxFailure {
 		return text
 	}

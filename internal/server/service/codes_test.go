@@ -110,7 +110,7 @@ func TestEnumValuesMatchWireProtocol(t *testing.T) {
 }
 
 func TestRecordedFailuresKeepWordingOfEarlierReleases(t *testing.T) {
-	for want, a := range map[string]fsm.Answer{
+	for want, a := range map[string]fsm.Response{
 		"the sum doesn't fit 64 bits":                                                     {Failure: fsm.Overflow},
 		"the command has a field that can't be: ttl_ms is above 9":                        {Failure: fsm.InvalidCommand, Detail: "ttl_ms"},
 		"the key is empty":                                                                {Failure: fsm.KeyEmpty},
@@ -118,14 +118,14 @@ func TestRecordedFailuresKeepWordingOfEarlierReleases(t *testing.T) {
 		"the value is too large: at most 9 bytes are allowed (setting max_value_bytes)":   {Failure: fsm.ValueTooLarge},
 		"the transaction has too many parts: at most 9 are allowed (setting max_txn_ops)": {Failure: fsm.TxnTooLarge},
 	} {
-		a.Limit, a.Inbox = 9, &inbox.Answer{}
+		a.Limit, a.Inbox = 9, &inbox.Response{}
 		require.Equal(t, want, failureMessage(&a))
 	}
-	require.Equal(t, "the result overflows a 64-bit integer", failureMessage(&fsm.Answer{Failure: fsm.Overflow}))
+	require.Equal(t, "the result overflows a 64-bit integer", failureMessage(&fsm.Response{Failure: fsm.Overflow}))
 }
 
 func TestInboxFullErrorIncludesQuotaAndRemedy(t *testing.T) {
-	a := &fsm.Answer{Failure: inboxFailure(inbox.Full), Limit: 10, Detail: "inbox_records"}
+	a := &fsm.Response{Failure: inboxFailure(inbox.Full), Limit: 10, Detail: "inbox_records"}
 	require.Regexp(t, `^inbox quota exceeded \(inbox_records=10\); .*kvclient settings set`, failureMessage(a))
 	a.Detail = "http_key_records"
 	require.Regexp(t, `\(http_key_records=10\); .*Idempotency-Key.*kvclient settings set`, failureMessage(a))
@@ -136,7 +136,7 @@ func TestInboxFullErrorIncludesQuotaAndRemedy(t *testing.T) {
 func TestInboxFullErrorNamesCapacityOnlyForQuotasThatItRaises(t *testing.T) {
 	for _, info := range fsm.SettingInfos() {
 		setting, _ := fsm.SettingByName(info.Name)
-		message := failureMessage(&fsm.Answer{Failure: inboxFailure(inbox.Full), Limit: 10, Detail: info.Name})
+		message := failureMessage(&fsm.Response{Failure: inboxFailure(inbox.Full), Limit: 10, Detail: info.Name})
 		if slices.Contains(capacity.PlannedQuotas(), setting) {
 			require.Contains(t, message, "'kvclient capacity --apply'")
 		} else {
@@ -146,7 +146,7 @@ func TestInboxFullErrorNamesCapacityOnlyForQuotasThatItRaises(t *testing.T) {
 }
 
 func TestErrorForUnknownNameIncludesObjectKind(t *testing.T) {
-	require.Equal(t, "no such role; see 'kvclient role list'", failureMessage(&fsm.Answer{Failure: fsm.NameUnknown, Detail: "role"}))
+	require.Equal(t, "no such role; see 'kvclient role list'", failureMessage(&fsm.Response{Failure: fsm.NameUnknown, Detail: "role"}))
 }
 
 func TestPermissionErrorIncludesUserName(t *testing.T) {
@@ -157,6 +157,6 @@ func TestPermissionErrorIncludesUserName(t *testing.T) {
 
 func TestRejectedLocksAndEphemeralKeysNameTheRemedy(t *testing.T) {
 	for field, remedy := range map[string]string{"client ttl_ms": "register with ttl=60s or less", "ephemeral": "use a session"} {
-		require.Contains(t, detail(&fsm.Answer{Failure: fsm.InvalidCommand, Detail: field, Limit: fsm.MaxLockTTL}), remedy)
+		require.Contains(t, detail(&fsm.Response{Failure: fsm.InvalidCommand, Detail: field, Limit: fsm.MaxLockTTL}), remedy)
 	}
 }

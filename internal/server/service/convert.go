@@ -313,7 +313,7 @@ func keyValuesTo(kvs []fsm.KeyValue) []*kvoncev1.KeyValue {
 	return out
 }
 
-func commandResultTo(a *fsm.Answer) *kvoncev1.CommandResult {
+func commandResultTo(a *fsm.Response) *kvoncev1.CommandResult {
 	out := &kvoncev1.CommandResult{Revision: a.Revision, Succeeded: a.Succeeded, Inbox: inboxResultTo(a.Inbox)}
 	for i := range a.Ops {
 		out.Ops = append(out.Ops, opResultTo(&a.Ops[i]))

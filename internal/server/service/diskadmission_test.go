@@ -164,7 +164,7 @@ func TestFullDiskResolvesTheSequenceNumberOfARejectedWrite(t *testing.T) {
 		first := d.do(l, caller, Increment(1, "n"))
 		d.setFree(0, l)
 
-		SameAnswer(t, first, d.do(l, caller, Increment(1, "n")))
+		SameResponse(t, first, d.do(l, caller, Increment(1, "n")))
 		requireResponse(t, kvoncev1.Code_KEY_SPACE_FULL, kvoncev1.Outcome_NOT_APPLIED, d.do(l, caller, Increment(2, "n")))
 		remove := &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: &kvoncev1.Delete{Key: []byte("other")}}}
 		require.Equal(t, kvoncev1.Code_OK, d.do(l, caller, registered(3, remove)).GetCode(), "the next write is in order")
@@ -187,7 +187,7 @@ func TestFullDiskReplaysAWriteThatIsStillInFlight(t *testing.T) {
 		first, retry := make(chan *kvoncev1.Response, 1), make(chan *kvoncev1.Response, 1)
 		l.Service.Do(caller, Increment(1, "n"), func(out *kvoncev1.Response) { first <- out })
 		full.Do(caller, Increment(1, "n"), func(out *kvoncev1.Response) { retry <- out })
-		SameAnswer(t, <-first, <-retry)
+		SameResponse(t, <-first, <-retry)
 	})
 }
 

@@ -102,7 +102,7 @@ func TestKeyedWriteMatchesRecordsOfFeatureLevel1(t *testing.T) {
 	}
 	decide := func(command []byte) inbox.Status {
 		results := apply(&fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemUnregistered, Command: command}}})
-		a, err := fsm.DecodeAnswer(results[0].Bytes)
+		a, err := fsm.DecodeResponse(results[0].Bytes)
 		require.NoError(t, err)
 		return a.Inbox.Status
 	}

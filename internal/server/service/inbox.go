@@ -144,7 +144,7 @@ func operatorCallOf(x *inbox.Call, m *kvoncev1.InboxCall) error {
 	return nil
 }
 
-func inboxResultTo(a *inbox.Answer) *kvoncev1.InboxResult {
+func inboxResultTo(a *inbox.Response) *kvoncev1.InboxResult {
 	if a == nil {
 		return nil
 	}

@@ -13,7 +13,7 @@ func appendItem(b []byte, c inbox.ConsumerKey, m *kvoncev1.InboxItem) []byte {
 		return inbox.Item{Final: m.Final, Record: &inbox.Record{
 			Key: key, State: inbox.State(m.State), Fingerprint: string(m.Fingerprint), AnyFingerprint: m.AnyFingerprint,
 			Entity: string(m.Entity), Sequence: m.Sequence, Correlation: m.CorrelationId, LastError: m.Text,
-			Result: m.Result, ResultGone: m.ResultGone, Answer: m.Response,
+			Result: m.Result, ResultGone: m.ResultGone, Response: m.Response,
 			Succeeded: m.State == kvoncev1.MessageRecord_COMPLETED && !m.CompareFailed,
 			Attempts:  m.Attempts, Failures: m.Failures, LostGrants: m.LostGrants, Crashes: m.Crashes,
 		}}.Append(b)
@@ -39,7 +39,7 @@ func itemTo(item inbox.Item) *kvoncev1.InboxItem {
 			Type: kvoncev1.InboxItem_MESSAGE, MessageKey: []byte(r.Message), State: kvoncev1.MessageRecord_State(r.State),
 			Fingerprint: []byte(r.Fingerprint), AnyFingerprint: r.AnyFingerprint, Final: item.Final,
 			Entity: []byte(r.Entity), Sequence: r.Sequence, CorrelationId: r.Correlation, Text: r.LastError,
-			Result: r.Result, ResultGone: r.ResultGone, Response: r.Answer,
+			Result: r.Result, ResultGone: r.ResultGone, Response: r.Response,
 			CompareFailed: r.State == inbox.Completed && !r.Succeeded,
 			Attempts:      r.Attempts, Failures: r.Failures, LostGrants: r.LostGrants, Crashes: r.Crashes,
 		}

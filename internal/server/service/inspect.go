@@ -83,7 +83,7 @@ func lockEntryTo(view *fsm.State, k fsm.EphemeralKey) *kvoncev1.LockEntry {
 
 func clientInfoTo(c *registry.Client, now uint64) *kvoncev1.ClientInfo {
 	return &kvoncev1.ClientInfo{Id: c.ID, Name: c.Name, TtlMs: c.TTL, IdleMs: now - c.LastActive, FirstOutstanding: c.First,
-		Answers: c.Answers(), AnswerBytes: c.AnswerBytes(), Ordered: c.Ordered, Window: c.Window, User: c.User}
+		Answers: c.Responses(), AnswerBytes: c.ResponseBytes(), Ordered: c.Ordered, Window: c.Window, User: c.User}
 }
 
 var tombstoneStates = map[registry.Reason]kvoncev1.ClientView_State{
@@ -114,7 +114,7 @@ func clientView(view *fsm.State, grants []access.Grant, m *kvoncev1.ClientRead) 
 
 func addResponses(out *kvoncev1.ClientView, r *registry.Registry) (more bool) {
 	out.Responses, more = page(out.Next.Limit, func(add func(*kvoncev1.StoredResponse) bool) {
-		r.EachAnswer(out.Info.Id, out.Next.AfterSequence+1, func(seq uint64, o registry.Outcome, size, term uint64) bool {
+		r.EachResponse(out.Info.Id, out.Next.AfterSequence+1, func(seq uint64, o registry.Outcome, size, term uint64) bool {
 			return add(&kvoncev1.StoredResponse{Sequence: seq, Outcome: outcomeTo(o), Bytes: size, Term: term})
 		})
 	})

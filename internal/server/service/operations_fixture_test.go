@@ -66,17 +66,17 @@ func (s *testState) apply(items ...fsm.Item) []fsm.Result {
 }
 
 // run runs a command as the registered client, which ephemeral keys and locks require.
-func (s *testState) run(c *fsm.Command) *fsm.Answer {
+func (s *testState) run(c *fsm.Command) *fsm.Response {
 	s.sequence++
 	request := fsm.Request{Seq: s.sequence, Progress: registry.Progress{First: 1}, Command: c.Encode()}
 	group := fsm.Group{Client: s.client, Verifier: testVerifier, Requests: []fsm.Request{request}}
 	results := s.apply(fsm.Item{Kind: fsm.ItemGroup, Group: group})
-	response, err := fsm.DecodeAnswer(results[0].Bytes)
+	response, err := fsm.DecodeResponse(results[0].Bytes)
 	require.NoError(s.t, err)
 	return response
 }
 
-func (s *testState) runTxn(ops ...fsm.Op) *fsm.Answer {
+func (s *testState) runTxn(ops ...fsm.Op) *fsm.Response {
 	return s.run(&fsm.Command{Kind: fsm.Transaction, Txn: fsm.Txn{Then: ops}})
 }
 
@@ -109,7 +109,7 @@ func differingKeys(a, b keySpace) []string {
 // observation is what an operation did in one state.
 type observation struct {
 	before, after keySpace
-	response      *fsm.Answer
+	response      *fsm.Response
 }
 
 func (o observation) succeeded() bool { return o.response.Failure == fsm.NoFailure }

@@ -169,7 +169,7 @@ func (o observedOp) keysRevealedWithoutSource() (keys []string) {
 		affectsResult := !reflect.DeepEqual(c.first.response.Ops, c.second.response.Ops)
 		// Omit the results, because needsToSee infers sources from them only if no other operation
 		// of the transaction has a source.
-		needs := needsToSee(&fsm.Answer{Sources: c.first.response.Sources})
+		needs := needsToSee(&fsm.Response{Sources: c.first.response.Sources})
 		if bothStored && affectsResult && !includesPermission(needs, access.Read, c.key) {
 			keys = append(keys, c.key)
 		}

@@ -19,7 +19,7 @@ func (q *requestHandler) withholdOps(claim access.Claim, r *fsm.Result, out *kvo
 	if !view.Access().Enabled {
 		return
 	}
-	if a, err := r.Answer(); err != nil || !permits(view, claim, needsToSee(a)...) {
+	if a, err := r.Response(); err != nil || !permits(view, claim, needsToSee(a)...) {
 		out.Ops = nil
 	}
 }
@@ -39,7 +39,7 @@ func recipientOf(claim access.Claim, c *fsm.Command) access.Claim {
 
 // needsToSee returns the permissions that are required to see the operation results in a stored
 // response.
-func needsToSee(a *fsm.Answer) (needs []access.Need) {
+func needsToSee(a *fsm.Response) (needs []access.Need) {
 	sources := a.Sources
 	if len(sources) == 0 {
 		sources = inferSources(a.Ops)

@@ -75,7 +75,7 @@ func describeState(out *kvoncev1.StatusResponse, view *fsm.State) {
 	out.AppliedIndex, out.Revision, out.ClusterTimeMs = view.Index(), view.Revision(), view.Time()
 	out.FeatureLevel = uint32(view.Level())
 	out.Clients, out.Tombstones = uint64(r.Clients()), uint64(r.Tombstones())
-	out.Answers, out.AnswerBytes = uint64(r.Answers()), r.AnswerBytes()
+	out.Answers, out.AnswerBytes = uint64(r.Responses()), r.ResponseBytes()
 	out.Keys, out.KeySpaceBytes = uint64(view.Keys()), view.KeySpaceBytes()
 	out.Digest = fmt.Sprintf("%016x", view.Digest())
 }
@@ -141,10 +141,10 @@ type Stats struct {
 	// Warnings includes those that the status merges into another warning with the same cause.
 	Warnings []health.Warning
 	replica.Stats
-	Revision, Keys, KeySpaceBytes             uint64
-	Clients, Tombstones, Answers, AnswerBytes uint64
-	Replayed, Forwarded, FeatureLevel         uint64
-	ClusterTime                               time.Duration
+	Revision, Keys, KeySpaceBytes                 uint64
+	Clients, Tombstones, Responses, ResponseBytes uint64
+	Replayed, Forwarded, FeatureLevel             uint64
+	ClusterTime                                   time.Duration
 	// BackedUp is the time of the newest scheduled backup, or the zero time if this node does not
 	// know of any backup.
 	BackedUp time.Time
@@ -191,7 +191,7 @@ func (q *requestHandler) fillStats(out *Stats) {
 	r := view.Registry()
 	out.Started, out.Stats = true, q.replica.Stats()
 	out.Revision, out.Keys, out.KeySpaceBytes = view.Revision(), uint64(view.Keys()), view.KeySpaceBytes()
-	out.Clients, out.Tombstones, out.Answers, out.AnswerBytes = uint64(r.Clients()), uint64(r.Tombstones()), uint64(r.Answers()), r.AnswerBytes()
+	out.Clients, out.Tombstones, out.Responses, out.ResponseBytes = uint64(r.Clients()), uint64(r.Tombstones()), uint64(r.Responses()), r.ResponseBytes()
 	out.Forwarded = q.leaderLink.forwarded.Load()
 	out.Replayed, out.FeatureLevel, out.ClusterTime = q.replayed.Load(), view.Level(), time.Duration(view.Time())*time.Millisecond
 	out.Inbox, out.Deliveries = view.Inbox().Stats(), q.delivered.read()

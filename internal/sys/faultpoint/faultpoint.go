@@ -13,7 +13,7 @@ const (
 	AfterStore     Point = "store.after"
 	BeforeApply    Point = "apply.before" // before entries are applied to the state machine
 	AfterApply     Point = "apply.after"
-	BeforeAnswer   Point = "answer.before"   // before responses are sent to clients
+	BeforeResponse Point = "answer.before"   // before responses are sent to clients
 	BeforeSnapshot Point = "snapshot.before" // the snapshot is written but not yet finalized
 	AfterSnapshot  Point = "snapshot.after"
 	BeforeInstall  Point = "install.before" // before a snapshot is sent to another node

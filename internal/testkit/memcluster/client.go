@@ -67,9 +67,9 @@ func Value(t testing.TB, m *Node, key string) string {
 	return string(out.GetRead().Kvs[0].Value)
 }
 
-// SameAnswer checks that the second response is a replay of the first, and that the two are
+// SameResponse checks that the second response is a replay of the first, and that the two are
 // identical except for their envelope fields (G3).
-func SameAnswer(t testing.TB, first, again *kvoncev1.Response) {
+func SameResponse(t testing.TB, first, again *kvoncev1.Response) {
 	t.Helper()
 	require.Equal(t, kvoncev1.Code_OK, first.Code, first.Message)
 	require.Equal(t, kvoncev1.Code_OK, again.Code, again.Message)

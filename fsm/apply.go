@@ -59,7 +59,7 @@ func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 		return nil, &PoisonError{index, err}
 	}
 	s.beginEntry(entry)
-	results := s.applyTouchesAndItems(entry)
+	results := s.applyKeepalivesAndItems(entry)
 	s.removeDue(entry)
 	return results, nil
 }
@@ -76,15 +76,15 @@ func (s *State) beginEntry(entry *Entry) {
 	s.inbox.DrainTail(s.time) // after trackWallTime, which can also advance time
 }
 
-func (s *State) applyTouchesAndItems(entry *Entry) []Result {
+func (s *State) applyKeepalivesAndItems(entry *Entry) []Result {
 	a := applier{
 		state:   s,
 		at:      registry.Stamp{Time: s.time, Index: s.index, Term: s.term},
 		limits:  s.settings.limits(),
 		results: make([]Result, 0, entry.Results()),
 	}
-	for i := range entry.Touches {
-		a.touch(&entry.Touches[i])
+	for i := range entry.Keepalives {
+		a.keepalive(&entry.Keepalives[i])
 	}
 	for i := range entry.Items {
 		a.item(&entry.Items[i])
@@ -138,10 +138,10 @@ func (a *applier) add(d registry.Decision) {
 // lastResult returns the result that was added last.
 func (a *applier) lastResult() *Result { return &a.results[len(a.results)-1] }
 
-func (a *applier) touch(t *Touch) {
+func (a *applier) keepalive(t *Keepalive) {
 	client, d := a.state.clients.Open(t.Client, t.Verifier)
 	if client != nil {
-		d = client.Touch(a.at, t.Progress)
+		d = client.Keepalive(a.at, t.Progress)
 		client.End()
 	}
 	a.add(d)

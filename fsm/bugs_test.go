@@ -20,8 +20,8 @@ func TestBugR15FullClientTableAfterSnapshot(t *testing.T) {
 		a.register(n + 1)
 	}
 	a.time = 1000
-	touch := &Entry{Time: a.time, Touches: []Touch{{Client: 1, Verifier: verifierOf(1), Progress: registry.Progress{First: 1}}}}
-	a.apply(touch)
+	keepalive := &Entry{Time: a.time, Keepalives: []Keepalive{{Client: 1, Verifier: verifierOf(1), Progress: registry.Progress{First: 1}}}}
+	a.apply(keepalive)
 	b := &world{t: t, s: restored(t, snapshotOf(t, a.s))}
 	for _, at := range []uint64{1000, 2900, 3100, 3200, 4100} {
 		var results []Result

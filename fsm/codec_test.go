@@ -33,7 +33,7 @@ func entryWithAllItems() *Entry {
 		Else: []Op{{Kind: Get, Key: []byte("k")}, {Kind: ReadRange, Key: []byte("a"), End: []byte("b"), Limit: 3, KeysOnly: true}}}}
 	begin := messageCall(inbox.Begin, "order-1", "usd-100")
 	begin.External, begin.Span, begin.Lease, begin.Entity, begin.Sequence = true, hour, minute, "account", 7
-	return &Entry{Time: 1, Wall: 2, Touches: []Touch{{Client: 7, Verifier: v, Progress: p}}, Items: []Item{
+	return &Entry{Time: 1, Wall: 2, Keepalives: []Keepalive{{Client: 7, Verifier: v, Progress: p}}, Items: []Item{
 		{Kind: ItemGroup, Group: Group{Client: 7, Verifier: v, Requests: []Request{
 			{Seq: 9, Progress: p, Salt: []byte("saltsalt"), Command: txn.Encode()},
 			{Seq: 10, Progress: p, Cancel: true, Fingerprint: FingerprintOf([]byte("saltsalt"), txn.Encode())}}}},

@@ -239,7 +239,7 @@ func TestG9KeepAliveAtDeadlinePreventsExpiry(t *testing.T) {
 	w := newWorld(t, Change{ClientTTLMin, 1000}, Change{ClientTTL, 1000})
 	touched, idle := w.register(1), w.register(2)
 	w.time = 1000
-	w.apply(&Entry{Touches: []Touch{{Client: touched, Verifier: verifierOf(1), Progress: registry.Progress{First: 1}}}})
+	w.apply(&Entry{Keepalives: []Keepalive{{Client: touched, Verifier: verifierOf(1), Progress: registry.Progress{First: 1}}}})
 	_, alive := w.s.Registry().Client(touched)
 	require.True(t, alive)
 	_, alive = w.s.Registry().Client(idle)

@@ -20,13 +20,13 @@ type Entry struct {
 	// Time is the cluster time proposed by the leader, in milliseconds.
 	Time uint64
 	// Wall is the leader's wall time in Unix milliseconds. It never determines expiry.
-	Wall    uint64
-	Touches []Touch
-	Items   []Item
+	Wall       uint64
+	Keepalives []Keepalive
+	Items      []Item
 }
 
-// Touch is a client keepalive.
-type Touch struct {
+// Keepalive is a client keepalive.
+type Keepalive struct {
 	Client   uint64
 	Verifier registry.Verifier
 	Progress registry.Progress
@@ -122,7 +122,7 @@ const maxLabelBytes = 1024 // limit on a name, address or version string
 
 // Results returns the number of results that [State.Apply] produces for the entry.
 func (e *Entry) Results() int {
-	n := len(e.Touches)
+	n := len(e.Keepalives)
 	for i := range e.Items {
 		if e.Items[i].Kind == ItemGroup {
 			n += len(e.Items[i].Group.Requests)
@@ -142,11 +142,11 @@ func (e *Entry) Encode(b []byte) []byte {
 	}
 	b = canon.AppendUint(b, e.Time)
 	b = canon.AppendUint(b, e.Wall)
-	b = canon.AppendList(b, e.Touches, (*Touch).append)
+	b = canon.AppendList(b, e.Keepalives, (*Keepalive).append)
 	return canon.AppendList(b, e.Items, (*Item).append)
 }
 
-func (t *Touch) append(b []byte) []byte {
+func (t *Keepalive) append(b []byte) []byte {
 	b = canon.AppendUint(b, t.Client)
 	b = append(b, t.Verifier[:]...)
 	return appendProgress(b, t.Progress)
@@ -232,7 +232,7 @@ var errVersion = errors.New("unsupported log entry version")
 func DecodeEntry(b []byte) (*Entry, error) {
 	r := canon.NewReader(b)
 	e := decodeEntryHeader(r)
-	e.Touches = canon.ReadList(r, r.Len(), decodeTouch)
+	e.Keepalives = canon.ReadList(r, r.Len(), decodeKeepalive)
 	e.Items = canon.ReadList(r, r.Len(), decodeItem)
 	if err := r.Done(); err != nil {
 		return nil, err
@@ -256,7 +256,7 @@ func decodeEntryHeader(r *canon.Reader) (e Entry) {
 	return e
 }
 
-func decodeTouch(r *canon.Reader) (t Touch) {
+func decodeKeepalive(r *canon.Reader) (t Keepalive) {
 	t.Client = r.Uint()
 	copy(t.Verifier[:], r.Fixed(len(t.Verifier)))
 	t.Progress = decodeProgress(r)

@@ -30,7 +30,7 @@ func hasItem(entry []byte, kind ItemKind) bool {
 	r.Uint() // cluster time
 	r.Uint() // wall time
 	for range r.Count(uint64(r.Len())) {
-		decodeTouch(r)
+		decodeKeepalive(r)
 	}
 	for range r.Count(uint64(r.Len())) {
 		if ItemKind(r.Byte()) == kind {

@@ -29,7 +29,7 @@ func (h *history) entry(t *rapid.T) *Entry {
 		e.Rise = rapid.Uint64Range(2, FeatureLevel).Draw(t, "level")
 	}
 	for range rapid.IntRange(0, 2).Draw(t, "touches") {
-		e.Touches = append(e.Touches, Touch{Client: id(t), Verifier: verifierOf(id(t)), Progress: progress(t)})
+		e.Keepalives = append(e.Keepalives, Keepalive{Client: id(t), Verifier: verifierOf(id(t)), Progress: progress(t)})
 	}
 	for range rapid.IntRange(0, 4).Draw(t, "items") {
 		e.Items = append(e.Items, item(t))
@@ -317,7 +317,7 @@ func TestG7RemovalBudgetCountsOnlyRemovals(t *testing.T) {
 		a.run(opCommand(Op{Kind: Put, Key: []byte{'a' + byte(n)}, TTL: 1500}))
 	}
 	for range 100 {
-		a.apply(&Entry{Touches: []Touch{{Client: id, Verifier: verifierOf(1)}}})
+		a.apply(&Entry{Keepalives: []Keepalive{{Client: id, Verifier: verifierOf(1)}}})
 	}
 	b := &world{t: t, s: restored(t, snapshotOf(t, a.s))}
 	for left := 7; left > 0; left -= 2 {

@@ -39,7 +39,7 @@ func (w *script) command(t *testing.T, d *datadriven.TestData) string {
 		return w.show(&Entry{Items: []Item{{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(uintArg(t, d, "v")), TTL: uintArg(t, d, "ttl")}}}})
 	case "touch":
 		id := uintArg(t, d, "client")
-		return w.show(&Entry{Touches: []Touch{{Client: id, Verifier: verifierOf(id), Progress: registry.Progress{First: uintArg(t, d, "F")}}}})
+		return w.show(&Entry{Keepalives: []Keepalive{{Client: id, Verifier: verifierOf(id), Progress: registry.Progress{First: uintArg(t, d, "F")}}}})
 	case "do":
 		return w.show(&Entry{Items: items(t, d)})
 	case "snapshot":

@@ -44,7 +44,7 @@ func TestG3ResponseIsStoredUntilAcknowledged(t *testing.T) {
 	}
 	first.Replayed = true
 	require.Equal(t, first, request(r, Stamp{90, 99, 3}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{}))
-	touch(r, Stamp{91, 100, 3}, id, v, Progress{First: 2})
+	keepalive(r, Stamp{91, 100, 3}, id, v, Progress{First: 2})
 	require.Equal(t, Stale, request(r, Stamp{92, 101, 3}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{}).Code)
 }
 
@@ -54,7 +54,7 @@ func TestG8UnknownClientIsNotRegisteredImplicitly(t *testing.T) {
 	for _, id := range []uint64{0, 1, 2, math.MaxUint64} {
 		require.Equal(t, UnknownClient, request(r, Stamp{0, 1, 1}, lim, id, verifierOf("a"), 1, Progress{First: 1}, &fakeCommand{}).Code)
 		require.Equal(t, UnknownClient, cancel(r, Stamp{0, 1, 1}, id, verifierOf("a"), 1, Progress{First: 1}, Fingerprint{}).Code)
-		require.Equal(t, UnknownClient, touch(r, Stamp{0, 1, 1}, id, verifierOf("a"), Progress{First: 1}).Code)
+		require.Equal(t, UnknownClient, keepalive(r, Stamp{0, 1, 1}, id, verifierOf("a"), Progress{First: 1}).Code)
 		require.Equal(t, UnknownClient, r.Close(Stamp{0, 1, 1}, id, verifierOf("a"), 1, true).Code)
 	}
 	require.Equal(t, before, r.Digest())

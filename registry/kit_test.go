@@ -73,14 +73,14 @@ func cancel(r *Registry, at Stamp, id uint64, v Verifier, seq uint64, p Progress
 	return s.Cancel(at, seq, p, f)
 }
 
-// touch applies a keep-alive.
-func touch(r *Registry, at Stamp, id uint64, v Verifier, p Progress) Decision {
+// keepalive applies a keep-alive.
+func keepalive(r *Registry, at Stamp, id uint64, v Verifier, p Progress) Decision {
 	s, gone := r.Open(id, v)
 	if s == nil {
 		return gone
 	}
 	defer s.End()
-	return s.Touch(at, p)
+	return s.Keepalive(at, p)
 }
 
 // removeDue removes expired items, as applying a log entry does. The budget argument caps their

@@ -75,7 +75,7 @@ func (w *world) step(t *rapid.T) {
 	case action < 10:
 		w.cancel(t)
 	case action < 12:
-		w.touch(t)
+		w.keepalive(t)
 	case action < 14:
 		w.register(t)
 	case action < 15:
@@ -163,10 +163,10 @@ func (w *world) cancel(t *rapid.T) {
 	w.requireSameDecision(t, cancel(w.r, w.at(), id, v, seq, p, f), w.o.cancel(w.at(), id, v, seq, p, f))
 }
 
-func (w *world) touch(t *rapid.T) {
+func (w *world) keepalive(t *rapid.T) {
 	id, v := w.drawClient(t)
 	_, p := w.drawSequence(t, id)
-	w.requireSameDecision(t, touch(w.r, w.at(), id, v, p), w.o.touch(w.at(), id, v, p))
+	w.requireSameDecision(t, keepalive(w.r, w.at(), id, v, p), w.o.keepalive(w.at(), id, v, p))
 }
 
 func (w *world) register(t *rapid.T) {

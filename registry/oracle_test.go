@@ -245,7 +245,7 @@ func (o *oracle) cancel(at Stamp, id uint64, v Verifier, seq uint64, p Progress,
 	return c.decided[seq].first
 }
 
-func (o *oracle) touch(at Stamp, id uint64, v Verifier, p Progress) Decision {
+func (o *oracle) keepalive(at Stamp, id uint64, v Verifier, p Progress) Decision {
 	c := o.find(id)
 	switch {
 	case c == nil || c.life == purged:

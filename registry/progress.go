@@ -18,8 +18,8 @@ type Progress struct {
 // Range is an inclusive range of sequence numbers.
 type Range struct{ Low, High uint64 }
 
-// Touch records a keep-alive and the client's progress.
-func (o *OpenClient) Touch(at Stamp, progress Progress) Decision {
+// Keepalive records a keep-alive and the client's progress.
+func (o *OpenClient) Keepalive(at Stamp, progress Progress) Decision {
 	if !validSequence(progress.First) {
 		return refused(Invalid)
 	}

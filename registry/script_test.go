@@ -88,7 +88,7 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 		return s.decision(cancel(s.r, at, a.client, a.verifier, a.seq, a.progress, fingerprintOf(a.cmd)), 0)
 	case "touch":
 		a := s.args(t, td)
-		return s.decision(touch(s.r, at, a.client, a.verifier, a.progress), 0)
+		return s.decision(keepalive(s.r, at, a.client, a.verifier, a.progress), 0)
 	case "close":
 		a := s.args(t, td)
 		return s.decision(s.r.Close(at, a.client, a.verifier, a.progress.First, a.unresolved), 0)

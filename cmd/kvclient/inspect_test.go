@@ -116,7 +116,7 @@ func BenchmarkWritesWhileListingLocks(b *testing.B) {
 	var latencies [3][]time.Duration
 	for b.Loop() {
 		for _, owner := range slices.Concat(measured.owners, control.owners) {
-			owner.call(memcluster.Touch(1))
+			owner.call(memcluster.Keepalive(1))
 		}
 		for i, load := range loads {
 			latencies[i] = append(latencies[i], timeWritesDuring(b, writer, load)...)

@@ -167,7 +167,7 @@ func TestBugC1DeposedLeaderDoesNotExpireClients(t *testing.T) {
 		c.Isolate(old)
 		next := c.Leader(c.Others(old)...)
 		for range 10 {
-			require.Equal(t, kvoncev1.Code_OK, next.Do(me.Caller, Touch(1)).Code)
+			require.Equal(t, kvoncev1.Code_OK, next.Do(me.Caller, Keepalive(1)).Code)
 			<-time.After(testTTL / 3)
 		}
 		old.Ahead.Store(int64(time.Hour)) // the old leader's wall clock also jumps ahead
@@ -202,11 +202,11 @@ func TestBugC7KeepaliveDoesNotReviveExpiredClient(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		me := Register(t, l, "a", 2000)
-		require.Equal(t, kvoncev1.Code_OK, l.Do(me.Caller, Touch(1)).Code)
+		require.Equal(t, kvoncev1.Code_OK, l.Do(me.Caller, Keepalive(1)).Code)
 		require.Equal(t, kvoncev1.Code_OK, l.Do(me.Caller, Increment(1, "k")).Code)
 		waitExpired(t, l, 0)
 		for range 2 {
-			require.Equal(t, kvoncev1.Code_CLIENT_EXPIRED, l.Do(me.Caller, Touch(1)).Code)
+			require.Equal(t, kvoncev1.Code_CLIENT_EXPIRED, l.Do(me.Caller, Keepalive(1)).Code)
 			require.Zero(t, l.View().Registry().Clients(), "the client stays expired")
 		}
 	})

@@ -23,7 +23,7 @@ const testTTL = 6 * time.Second
 func keepAliveFor(t *testing.T, c *Cluster, me Client, d time.Duration, disturb func(pass int)) {
 	t.Helper()
 	for pass := 0; time.Duration(pass)*testTTL/3 < d; pass++ {
-		require.Equal(t, kvoncev1.Code_OK, retryWhileRefused(c, me, c.Nodes[0], Touch(1)).Code, "after %v", time.Duration(pass)*testTTL/3)
+		require.Equal(t, kvoncev1.Code_OK, retryWhileRefused(c, me, c.Nodes[0], Keepalive(1)).Code, "after %v", time.Duration(pass)*testTTL/3)
 		disturb(pass)
 		<-time.After(testTTL / 3)
 	}
@@ -57,7 +57,7 @@ func TestG7G9ClientExpiryIsUnaffectedByClockSkew(t *testing.T) {
 		require.Len(t, led, 3, "every node has been the leader")
 		l := c.Leader()
 		Register(t, l, "idle", uint64(testTTL.Milliseconds()))
-		retryWhileRefused(c, me, l, Touch(1))
+		retryWhileRefused(c, me, l, Keepalive(1))
 		gone := timeUntilExpiry(t, l, 2)
 		require.GreaterOrEqual(t, gone, testTTL)
 		require.Less(t, gone, testTTL+2*replica.ClockAhead, "the client expires soon after its TTL")
@@ -88,7 +88,7 @@ func TestG9ClusterPauseDoesNotCountTowardTTL(t *testing.T) {
 			m.Ahead.Add(int64(time.Minute))
 		}
 		<-time.After(testTTL / 3)
-		require.Equal(t, kvoncev1.Code_OK, retryWhileRefused(c, me, l, Touch(1)).Code)
+		require.Equal(t, kvoncev1.Code_OK, retryWhileRefused(c, me, l, Keepalive(1)).Code)
 		passed := time.Duration(l.View().Time()-before) * time.Millisecond
 		require.LessOrEqual(t, passed, testTTL/3+replica.ClockMaxPass, "the minute isn't counted")
 		gone := timeUntilExpiry(t, l, 1)

@@ -181,7 +181,7 @@ func TestG9ClientsDoNotExpireWhileQuorumIsLost(t *testing.T) {
 		}
 		l = c.Leader()
 		for _, me := range clients {
-			require.Equal(t, kvoncev1.Code_OK, l.Do(me.Caller, Touch(1)).Code, "cluster time pauses without a quorum")
+			require.Equal(t, kvoncev1.Code_OK, l.Do(me.Caller, Keepalive(1)).Code, "cluster time pauses without a quorum")
 		}
 		waitExpired(t, l, 0) // cluster time resumes once there is a quorum
 	})

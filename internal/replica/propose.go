@@ -234,8 +234,8 @@ func (b *entryBuilder) build(batch []Proposal) *fsm.Entry {
 		x := &batch[i]
 		e.Rise = max(e.Rise, x.NewLevel)
 		switch {
-		case x.Touch != nil:
-			e.Touches = append(e.Touches, *x.Touch)
+		case x.Keepalive != nil:
+			e.Keepalives = append(e.Keepalives, *x.Keepalive)
 		case x.Request != nil:
 			b.requests = append(b.requests, *x.Request)
 			g := groupOf(e, x)
@@ -262,12 +262,12 @@ func groupOf(e *fsm.Entry, x *Proposal) *fsm.Group {
 // inResultOrder returns the proposals that produce results, ordered to match those results.
 // Keepalives come first.
 func inResultOrder(batch []Proposal) []Proposal {
-	noTouch := func(x Proposal) bool { return x.Touch == nil }
+	noKeepalive := func(x Proposal) bool { return x.Keepalive == nil }
 	noItem := func(x Proposal) bool { return x.Request == nil && x.Item == nil }
 	if !slices.ContainsFunc(batch, noItem) {
 		return batch
 	}
-	return append(slices.DeleteFunc(slices.Clone(batch), noTouch), slices.DeleteFunc(slices.Clone(batch), noItem)...)
+	return append(slices.DeleteFunc(slices.Clone(batch), noKeepalive), slices.DeleteFunc(slices.Clone(batch), noItem)...)
 }
 
 // await waits for the result of an entry and replies to the entry's callers. The began argument is

@@ -68,7 +68,7 @@ func TestOtherCallersAndKeepalivesOvertakeABacklog(t *testing.T) {
 		b.add(busy.Caller, Put("n", "last"))
 		closed := b.add(busy.Caller, &kvoncev1.Request{Kind: &kvoncev1.Request_Close{Close: &kvoncev1.Close{FirstOutstanding: 1}}})
 		write, put := b.add(other.Caller, Increment(1, "m")), b.add(connection("a:1"), Put("k", "v"))
-		keepalive := b.add(busy.Caller, Touch(1))
+		keepalive := b.add(busy.Caller, Keepalive(1))
 
 		indexes := b.finish(t)
 		require.True(t, slices.IsSorted(indexes[:closed+1]), "a client's requests keep their order")

@@ -55,7 +55,7 @@ func TestUnauthorizedAccessIsRejected(t *testing.T) {
 			return flood(c.dial(none, c.node().ClientAddress(), "h2"), begin, more)
 		}},
 		"another user's client ID with a guessed secret": {"WRONG_SECRET", func() string {
-			out, err := c.roundTrip(none, "reader", &kvoncev1.Hello{ClientId: id, Secret: make([]byte, 16)}, Touch(1))
+			out, err := c.roundTrip(none, "reader", &kvoncev1.Hello{ClientId: id, Secret: make([]byte, 16)}, Keepalive(1))
 			return fmt.Sprint(out, err)
 		}},
 		"replayed registration": {"another client", func() string {

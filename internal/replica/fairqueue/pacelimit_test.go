@@ -67,7 +67,7 @@ func TestPacingSparesLightCallersAndKeepalives(t *testing.T) {
 		takeReady(q)
 		for range 3 {
 			pushAll(t, q, 1, Proposal{Caller: Caller{Session: 1}, Messages: 256, MayWait: true})
-			pushAll(t, q, 1, Proposal{Touch: &fsm.Touch{}})
+			pushAll(t, q, 1, Proposal{Keepalive: &fsm.Keepalive{}})
 			require.Len(t, takeReady(q), 2)
 			time.Sleep(paceRecheck)
 		}

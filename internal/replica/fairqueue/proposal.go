@@ -17,8 +17,8 @@ import (
 // these is a feature level upgrade or a tick.
 type Proposal struct {
 	// Caller determines the proposal's place in the queue. A keepalive needs none.
-	Caller Caller
-	Touch  *fsm.Touch
+	Caller    Caller
+	Keepalive *fsm.Keepalive
 	// Client and Verifier identify the client that sent Request.
 	Client   uint64
 	Verifier registry.Verifier

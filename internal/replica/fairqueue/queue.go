@@ -112,7 +112,7 @@ func (q *Queue) Push(x Proposal) error {
 	defer q.signal()
 	// A keepalive may overtake its client's writes, as it does within an entry: it acknowledges only
 	// requests that the client no longer waits for.
-	if x.Touch != nil || x.Internal {
+	if x.Keepalive != nil || x.Internal {
 		q.urgent.push(&x, now)
 		return nil
 	}

@@ -81,7 +81,7 @@ func TestCheapCallersAndKeepalivesCannotStarveAnExpensiveOne(t *testing.T) {
 	var served int
 	for session := range uint64(2) {
 		pushAll(t, q, 1, Proposal{Caller: Caller{Session: session + 1}})
-		pushAll(t, q, 2000, Proposal{Touch: &fsm.Touch{}})
+		pushAll(t, q, 2000, Proposal{Keepalive: &fsm.Keepalive{}})
 		b := q.Next()
 		for _, x := range b.Proposals {
 			served += int(x.Cost / time.Second)

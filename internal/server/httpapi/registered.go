@@ -52,8 +52,8 @@ func (a *api) register(w http.ResponseWriter, r *request) *problem.Details {
 
 func (a *api) keepAlive(w http.ResponseWriter, r *request) *problem.Details {
 	hello, progress := r.client()
-	touch := &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: progress}}}
-	_, p := a.callRegistry(w, r, hello, touch)
+	keepalive := &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: progress}}}
+	_, p := a.callRegistry(w, r, hello, keepalive)
 	if p == nil {
 		writeJSON(w, kvjson.Object{})
 	}

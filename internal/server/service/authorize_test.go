@@ -266,7 +266,7 @@ func TestRegisteredClientsAreBoundToTheirUser(t *testing.T) {
 		out = l.Do(as(since, "writer"), Increment(1, "a/n"))
 		require.True(t, out.GetReplayed())
 		require.Equal(t, kvoncev1.Code_WRONG_SECRET, l.Do(as(since, "chief"), Increment(1, "a/n")).GetCode())
-		require.Equal(t, kvoncev1.Code_WRONG_SECRET, l.Do(as(since, "chief"), Touch(2)).GetCode())
+		require.Equal(t, kvoncev1.Code_WRONG_SECRET, l.Do(as(since, "chief"), Keepalive(2)).GetCode())
 		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, l.Do(since, Increment(1, "a/n")).GetCode())
 		again := l.Do(as(transport.Caller{}, "chief"), request)
 		require.NotEqual(t, since.ClientID, again.GetRegistered().GetClientId(), "a replayed registration is another client")

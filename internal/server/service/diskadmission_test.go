@@ -168,7 +168,7 @@ func TestFullDiskResolvesTheSequenceNumberOfARejectedWrite(t *testing.T) {
 		requireResponse(t, kvoncev1.Code_KEY_SPACE_FULL, kvoncev1.Outcome_NOT_APPLIED, d.do(l, caller, Increment(2, "n")))
 		remove := &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: &kvoncev1.Delete{Key: []byte("other")}}}
 		require.Equal(t, kvoncev1.Code_OK, d.do(l, caller, registered(3, remove)).GetCode(), "the next write is in order")
-		require.Equal(t, kvoncev1.Code_OK, d.do(l, caller, Touch(2)).GetCode())
+		require.Equal(t, kvoncev1.Code_OK, d.do(l, caller, Keepalive(2)).GetCode())
 		requireResponse(t, kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Outcome_UNKNOWN, d.do(l, caller, Increment(1, "n")))
 
 		d.setFree(gib, l)

@@ -66,14 +66,14 @@ func TestInspectionFollowsAClientThroughRestartAndExpiry(t *testing.T) {
 			l.Do(app, Increment(seq, "secret"))
 		}
 		failed := l.Do(app, IncrementFrom(6, 3, "text"))
-		acknowledge := Touch(3)
+		acknowledge := Keepalive(3)
 		acknowledge.GetTouch().Progress.Received = []*kvoncev1.SequenceRange{{Low: 4, High: 4}}
 		l.Do(app, acknowledge)
 
 		follower := c.Others(l)[0]
 		c.SnapshotAll(l)
 		c.Restart(follower)
-		c.Settled(other, Touch(1))
+		c.Settled(other, Keepalive(1))
 		c.Applied(follower, c.Leader())
 		v := inspect(t, follower, "operator", app.ClientID)
 		require.Equal(t, "REGISTERED from 3, 3 APPLIED, 4 APPLIED, 6 NOT_APPLIED, 10 APPLIED", outcomesIn(v))

@@ -44,7 +44,7 @@ func (q *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Res
 	return out
 }
 
-func (q *requestHandler) touch(c transport.Caller, m *kvoncev1.Progress, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) keepalive(c transport.Caller, m *kvoncev1.Progress, reply func(*kvoncev1.Response)) error {
 	progress, err := progressOf(m)
 	if err == nil {
 		err = q.admitClient(c.Claim)
@@ -53,7 +53,7 @@ func (q *requestHandler) touch(c transport.Caller, m *kvoncev1.Progress, reply f
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Touch: &fsm.Touch{Client: c.ClientID, Verifier: q.verifier(c), Progress: progress}, Size: 64,
+		Keepalive: &fsm.Keepalive{Client: c.ClientID, Verifier: q.verifier(c), Progress: progress}, Size: 64,
 		Reply: q.onResult(c.Claim, reply),
 	})
 	return nil

@@ -76,7 +76,7 @@ func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(
 	case *kvoncev1.Request_Cancel:
 		err = q.cancel(c, k.Cancel, reply)
 	case *kvoncev1.Request_Touch:
-		err = q.touch(c, k.Touch.GetProgress(), reply)
+		err = q.keepalive(c, k.Touch.GetProgress(), reply)
 	case *kvoncev1.Request_Register:
 		err = q.register(c, k.Register, reply)
 	case *kvoncev1.Request_Close:

@@ -69,7 +69,7 @@ func (q *requestHandler) replayStored(c transport.Caller, seq uint64, salt, comm
 	q.onResult(c.Claim, reply)(fsm.Result{Decision: d, Time: view.Time()}, nil)
 	if q.replica.Leads() == nil {
 		q.replica.Propose(replica.Proposal{
-			Touch: &fsm.Touch{Client: client, Verifier: v, Progress: p}, Size: 64,
+			Keepalive: &fsm.Keepalive{Client: client, Verifier: v, Progress: p}, Size: 64,
 			Reply: func(fsm.Result, error) {},
 		})
 	}

@@ -39,9 +39,9 @@ func IncrementFrom(seq, first uint64, key string) *kvoncev1.Request {
 		Command: &kvoncev1.Command{Kind: &kvoncev1.Command_Increment{Increment: &kvoncev1.Increment{Key: []byte(key), Delta: 1}}}}}}
 }
 
-// Touch returns a keepalive request that acknowledges all responses below the given sequence
+// Keepalive returns a keepalive request that acknowledges all responses below the given sequence
 // number.
-func Touch(first uint64) *kvoncev1.Request {
+func Keepalive(first uint64) *kvoncev1.Request {
 	return &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: &kvoncev1.Touch{Progress: &kvoncev1.Progress{FirstOutstanding: first}}}}
 }
 

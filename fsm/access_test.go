@@ -29,7 +29,7 @@ func TestAccessChangesRequireFeatureLevel2(t *testing.T) {
 	digest := w.s.Digest()
 	require.Equal(t, UnknownCommand, w.run(set).Failure)
 	require.Equal(t, digest, w.s.Digest())
-	w.apply(&Entry{Rise: 2})
+	w.apply(&Entry{NewLevel: 2})
 	require.Equal(t, NoFailure, w.run(set).Failure)
 	require.True(t, w.s.Access().Enabled)
 	again := restored(t, snapshotOf(t, w.s))
@@ -39,7 +39,7 @@ func TestAccessChangesRequireFeatureLevel2(t *testing.T) {
 
 func TestAccessChangesAreAtomic(t *testing.T) {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: 2})
+	w.apply(&Entry{NewLevel: 2})
 	digest := w.s.Digest()
 	for failure, last := range map[Failure]access.Change{
 		NameUnknown:     {Verb: access.RemoveUser, User: access.User{Name: "nobody"}},
@@ -54,7 +54,7 @@ func TestAccessChangesAreAtomic(t *testing.T) {
 
 func TestTokensExpireByClusterTime(t *testing.T) {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: 2})
+	w.apply(&Entry{NewLevel: 2})
 	require.False(t, w.s.Expirable())
 	w.run(&Command{Kind: SetAccess, Access: enableAuthChanges(1500)})
 	require.True(t, w.s.Expirable(), "cluster time must keep advancing")
@@ -71,7 +71,7 @@ func TestTokensExpireByClusterTime(t *testing.T) {
 // attempt and a retry.
 func TestIdempotencyKeysArePerUserWhenAuthIsEnabled(t *testing.T) {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: 2})
+	w.apply(&Entry{NewLevel: 2})
 	send := func(consumer, key string) (Failure, inbox.Status) {
 		c := messageCall(inbox.Process, key, "content")
 		c.Scope, c.Name = inbox.ScopeHTTP, consumer
@@ -104,7 +104,7 @@ func TestIdempotencyKeysArePerUserWhenAuthIsEnabled(t *testing.T) {
 // to load.
 func TestAccessRulesAtQuotaFitInSnapshot(t *testing.T) {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: 2})
+	w.apply(&Entry{NewLevel: 2})
 	grants := make([]access.Grant, 256)
 	for i := range grants {
 		grants[i] = access.Grant{Right: access.Read, Space: access.Keys, Name: strings.Repeat("k", access.MaxGranted)}
@@ -126,9 +126,9 @@ func TestMonitorPermissionIsUnknownBelowLevel3(t *testing.T) {
 	failing := access.Change{Verb: access.RemoveUser, User: access.User{Name: "missing"}}
 	require.EqualValues(t, 3, granting(access.Monitor).Level())
 	w := newWorld(t)
-	w.apply(&Entry{Rise: 2})
+	w.apply(&Entry{NewLevel: 2})
 	require.Equal(t, w.run(granting(99)), w.run(granting(access.Monitor)))
 	require.Equal(t, w.run(granting(99, failing)), w.run(granting(access.Monitor, failing)))
-	w.apply(&Entry{Rise: 3})
+	w.apply(&Entry{NewLevel: 3})
 	require.Zero(t, w.run(granting(access.Monitor)).Failure)
 }

@@ -71,7 +71,7 @@ func (s *State) beginEntry(entry *Entry) {
 	if s.jumpPending {
 		s.jump()
 	}
-	s.raiseLevel(entry.Rise)
+	s.raiseLevel(entry.NewLevel)
 	s.trackWallTime(previousTime)
 	s.inbox.DrainTail(s.time) // after trackWallTime, which can also advance time
 }

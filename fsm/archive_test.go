@@ -12,7 +12,7 @@ import (
 
 func worldAtLevel3(t *testing.T, changes ...Change) *world {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: archiveLevel})
+	w.apply(&Entry{NewLevel: archiveLevel})
 	require.Equal(t, NoFailure, w.run(&Command{Kind: SetSettings, Changes: changes}).Failure)
 	return w
 }
@@ -74,7 +74,7 @@ func TestMemoryQuotaExcludesFinishedMessages(t *testing.T) {
 
 func TestArchivingRequiresFeatureLevel3(t *testing.T) {
 	w := newWorld(t, Change{InboxRetention, 1000})
-	w.apply(&Entry{Rise: 2})
+	w.apply(&Entry{NewLevel: 2})
 	require.Equal(t, InvalidSetting, w.run(&Command{Kind: SetSettings, Changes: []Change{{HTTPKeyRecords, 1}}}).Failure)
 	for i := range 20 {
 		w.run(processFor(inbox.ScopeUser, "c", fmt.Sprint(i), mib-100))
@@ -89,7 +89,7 @@ func TestArchivingRequiresFeatureLevel3(t *testing.T) {
 	require.True(t, bytes.Equal(snapshotOf(t, w.s), local.Bytes()), "older versions can read the snapshot")
 
 	raised := &world{t: t, s: w.s.Copy(), time: w.time}
-	raised.apply(&Entry{Rise: archiveLevel})
+	raised.apply(&Entry{NewLevel: archiveLevel})
 	require.Len(t, raised.s.Archivable(), 20)
 
 	w.time = 1000

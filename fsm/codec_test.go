@@ -191,7 +191,7 @@ func TestG6DigestCoversTheState(t *testing.T) {
 func FuzzDecodeEntry(f *testing.F) {
 	f.Add(entryWithAllItems().Encode(nil))
 	f.Add([]byte{entryVersion, 0, 0, 0, 0})
-	f.Add((&Entry{Rise: 2}).Encode(nil))
+	f.Add((&Entry{NewLevel: 2}).Encode(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		e, err := DecodeEntry(b)
 		if err == nil {

@@ -107,11 +107,11 @@ func TestLateReplayCannotOverwriteANewerMessageFromLevel8(t *testing.T) {
 	}
 }
 
-func TestRiseToLevel8KeepsTheEntitiesOfEarlierMessages(t *testing.T) {
+func TestChangeToLevel8KeepsTheEntitiesOfEarlierMessages(t *testing.T) {
 	for name, m := range map[string]lateMessage{"rejected": rejectedMessage, "uncertain": uncertainMessage} {
 		t.Run(name, func(t *testing.T) {
 			w := m.overtakenAt(t, 7)
-			w.apply(&Entry{Rise: 8})
+			w.apply(&Entry{NewLevel: 8})
 			w.time += 2 * minute // without a restart, which would rebuild the indexes
 			w.apply(&Entry{})
 			require.Equal(t, "6", m.replayLate(w))

@@ -15,8 +15,8 @@ const entryVersion = 1
 // steps, in this order: advance cluster time, raise the feature level, apply the touches, apply the
 // items, and remove expired records.
 type Entry struct {
-	// Rise is the new feature level that the entry sets, or 0 if the level stays unchanged.
-	Rise uint64
+	// NewLevel is the new feature level that the entry sets, or 0 if the level stays unchanged.
+	NewLevel uint64
 	// Time is the cluster time proposed by the leader, in milliseconds.
 	Time uint64
 	// Wall is the leader's wall time in Unix milliseconds. It never determines expiry.
@@ -135,8 +135,8 @@ func (e *Entry) Results() int {
 
 // Encode appends the canonical encoding of the entry to b.
 func (e *Entry) Encode(b []byte) []byte {
-	if e.Rise > 0 {
-		b = canon.AppendUint(append(b, raiseLevelVersion), e.Rise)
+	if e.NewLevel > 0 {
+		b = canon.AppendUint(append(b, raiseLevelVersion), e.NewLevel)
 	} else {
 		b = append(b, entryVersion)
 	}
@@ -244,8 +244,8 @@ func decodeEntryHeader(r *canon.Reader) (e Entry) {
 	switch r.Byte() {
 	case entryVersion:
 	case raiseLevelVersion:
-		e.Rise = r.Uint()
-		if e.Rise < 2 { // Every cluster starts at level 1.
+		e.NewLevel = r.Uint()
+		if e.NewLevel < 2 { // Every cluster starts at level 1.
 			r.Fail(canon.ErrNotCanonical)
 		}
 	default:

@@ -16,7 +16,7 @@ import (
 // newLevel3World returns a world in which ephemeral keys and locks are available.
 func newLevel3World(t testing.TB, changes ...Change) *world {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: ephemeralLevel})
+	w.apply(&Entry{NewLevel: ephemeralLevel})
 	if len(changes) > 0 {
 		require.Equal(t, NoFailure, w.run(&Command{Kind: SetSettings, Changes: changes}).Failure)
 	}

@@ -11,7 +11,7 @@ import (
 
 func worldAt(t testing.TB, level uint64, changes ...Change) *world {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: level})
+	w.apply(&Entry{NewLevel: level})
 	require.Equal(t, NoFailure, w.run(&Command{Kind: SetSettings, Changes: changes}).Failure)
 	return w
 }

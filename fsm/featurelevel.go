@@ -50,17 +50,17 @@ const GenerationsLevel = 5
 // directly follows this byte, and all future versions must keep this layout.
 const raiseLevelVersion = 2
 
-// Rise records an increase of the feature level.
-type Rise struct {
+// LevelChange records an increase of the feature level.
+type LevelChange struct {
 	// Level is the new level, at least 2.
 	Level uint64
 	// Index is the entry's log index. Time and Wall are its cluster and wall time in milliseconds.
 	Index, Time, Wall uint64
 }
 
-// RisesTo returns the new feature level that an encoded entry specifies, or 0 if the entry does not
+// NewLevelOf returns the new feature level that an encoded entry specifies, or 0 if the entry does not
 // raise the level. It also accepts entries written by later versions.
-func RisesTo(entry []byte) uint64 {
+func NewLevelOf(entry []byte) uint64 {
 	if len(entry) == 0 || entry[0] != raiseLevelVersion {
 		return 0
 	}
@@ -69,8 +69,8 @@ func RisesTo(entry []byte) uint64 {
 
 // Level returns the feature level, which never decreases.
 func (s *State) Level() uint64 {
-	if n := len(s.rises); n > 0 {
-		return s.rises[n-1].Level
+	if n := len(s.levelChanges); n > 0 {
+		return s.levelChanges[n-1].Level
 	}
 	return 1
 }
@@ -78,9 +78,9 @@ func (s *State) Level() uint64 {
 // CanServe reports whether the state is initialized and has reached [MinServingLevel].
 func (s *State) CanServe() bool { return s.Level() >= MinServingLevel }
 
-// Rises returns the feature level history, oldest first. The history shows which level was in
+// LevelChanges returns the feature level history, oldest first. The history shows which level was in
 // effect when a record was written. The caller must not modify it.
-func (s *State) Rises() []Rise { return s.rises }
+func (s *State) LevelChanges() []LevelChange { return s.levelChanges }
 
 // atLevel is a feature level at which commands are decoded. Features of later levels are treated as
 // unknown, just as older versions treat them, so that all nodes return the same response.
@@ -174,16 +174,16 @@ func levelOfCalls(calls [][]byte) (level atLevel) {
 // copies the history before appending, because copies of the state share the history slice.
 func (s *State) raiseLevel(to uint64) {
 	if s.initialized && to > s.Level() {
-		s.rises = append(slices.Clip(s.rises), Rise{Level: to, Index: s.index, Time: s.time, Wall: s.entryWall})
+		s.levelChanges = append(slices.Clip(s.levelChanges), LevelChange{Level: to, Index: s.index, Time: s.time, Wall: s.entryWall})
 		s.applyRetentionSettings()
 		s.applyExpiryRules()
 	}
 }
 
-// appendRises appends the feature level history. It appends nothing if the level was never raised,
+// appendLevelChanges appends the feature level history. It appends nothing if the level was never raised,
 // which preserves the encoding of the first release.
-func appendRises(b []byte, rises []Rise) []byte {
-	return canon.AppendLater(b, rises, func(r *Rise, b []byte) []byte {
+func appendLevelChanges(b []byte, levelChanges []LevelChange) []byte {
+	return canon.AppendLater(b, levelChanges, func(r *LevelChange, b []byte) []byte {
 		for _, n := range [...]uint64{r.Level, r.Index, r.Time, r.Wall} {
 			b = canon.AppendUint(b, n)
 		}
@@ -191,10 +191,10 @@ func appendRises(b []byte, rises []Rise) []byte {
 	})
 }
 
-func decodeRises(r *canon.Reader) []Rise {
+func decodeLevelChanges(r *canon.Reader) []LevelChange {
 	last := uint64(1)
-	return canon.ReadLater(r, func(r *canon.Reader) Rise {
-		x := Rise{Level: r.Uint(), Index: r.Uint(), Time: r.Uint(), Wall: r.Uint()}
+	return canon.ReadLater(r, func(r *canon.Reader) LevelChange {
+		x := LevelChange{Level: r.Uint(), Index: r.Uint(), Time: r.Uint(), Wall: r.Uint()}
 		if x.Level <= last {
 			r.Fail(canon.ErrNotCanonical)
 		}

@@ -17,9 +17,9 @@ func importedKey(key string, response []byte) []byte {
 func TestImportNeedsLevel6AndNoRegistration(t *testing.T) {
 	w, c := newWorld(t), &Command{Kind: ImportItems, Calls: [][]byte{importedKey("m", nil)}}
 	require.EqualValues(t, 6, c.Level())
-	w.apply(&Entry{Rise: 5})
+	w.apply(&Entry{NewLevel: 5})
 	require.Equal(t, UnknownCommand, w.run(c).Failure)
-	w.apply(&Entry{Rise: 6})
+	w.apply(&Entry{NewLevel: 6})
 	require.Equal(t, DetailRegistered, responseOf(t, w.request(1, w.register(1), 1, 1, c)).Detail)
 	require.Zero(t, w.s.Inbox().Stats().Records)
 }
@@ -38,7 +38,7 @@ func TestImportedItemsEnlargeTheRemovalBudgetFromLevel6(t *testing.T) {
 
 func TestImportDecidesEachItemSeparately(t *testing.T) {
 	w := newWorld(t, Change{InboxRecords, 2})
-	w.apply(&Entry{Rise: ImportLevel})
+	w.apply(&Entry{NewLevel: ImportLevel})
 	a := w.run(&Command{Kind: ImportItems, Calls: [][]byte{importedKey("m", nil), importedKey("m", nil), {1}, importedKey("", nil),
 		importedKey("n", failed(Overflow, 0, "").Encode()), importedKey("n", (&Response{}).Encode()), importedKey("o", nil)}})
 	for i, want := range []inbox.ImportStatus{inbox.Imported, inbox.ImportFound, inbox.ImportInvalid, inbox.ImportInvalid,

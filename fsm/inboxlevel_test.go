@@ -11,7 +11,7 @@ import (
 func TestNewInboxCallsAreUnknownBelowLevel3(t *testing.T) {
 	w := newWorld(t)
 	for _, level := range []uint64{0, 2, 3} {
-		w.apply(&Entry{Rise: level})
+		w.apply(&Entry{NewLevel: level})
 		for kind := inbox.Release; kind <= inbox.ResumeAll; kind++ {
 			c := message(inbox.Call{Kind: kind})
 			require.EqualValues(t, 3, c.Level())
@@ -26,7 +26,7 @@ func TestStopsAndConditionsAreUnknownBelowLevel4(t *testing.T) {
 	alone.Alone = true
 	for level, known := range map[uint64]bool{3: false, 4: true} {
 		w := newWorld(t)
-		w.apply(&Entry{Rise: level})
+		w.apply(&Entry{NewLevel: level})
 		for _, x := range []struct {
 			call    inbox.Call
 			failure Failure
@@ -47,7 +47,7 @@ func TestStopsAndConditionsAreUnknownBelowLevel4(t *testing.T) {
 // Cluster time can stand still, so only the log index tells the two dead letters apart.
 func TestRecreatedDeadLetterHasAnotherVersion(t *testing.T) {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: StopLevel})
+	w.apply(&Entry{NewLevel: StopLevel})
 	w.run(message(messageCall(inbox.Process, "m", "x")))
 	conflict := message(messageCall(inbox.Process, "m", "y"))
 	w.run(conflict)
@@ -61,7 +61,7 @@ func TestRecreatedDeadLetterHasAnotherVersion(t *testing.T) {
 
 func TestStopSurvivesSnapshotAndRestore(t *testing.T) {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: StopLevel})
+	w.apply(&Entry{NewLevel: StopLevel})
 	process := messageCall(inbox.Process, "m", "x")
 	w.run(message(inbox.Call{Kind: inbox.Stop, Key: process.Key}))
 	w.s = restored(t, snapshotOf(t, w.s))
@@ -77,7 +77,7 @@ func TestStopSurvivesSnapshotAndRestore(t *testing.T) {
 func TestMessageFailuresAreTrackedAtLevel3AndAbove(t *testing.T) {
 	for level, tracked := range map[uint64]bool{2: false, 3: true} {
 		w := newWorld(t)
-		w.apply(&Entry{Rise: level})
+		w.apply(&Entry{NewLevel: level})
 		begin := messageCall(inbox.Begin, "m", "x")
 		begin.External = true
 		abandon := message(inbox.Call{Kind: inbox.Abandon, Key: begin.Key, Reason: "timeout"})
@@ -98,7 +98,7 @@ func TestMessageFailuresAreTrackedAtLevel3AndAbove(t *testing.T) {
 func TestRestoredStateCanStartWithConsumersPaused(t *testing.T) {
 	for _, level := range []uint64{0, 2, 3} {
 		w := newWorld(t)
-		w.apply(&Entry{Rise: level})
+		w.apply(&Entry{NewLevel: level})
 		backup := snapshotOf(t, w.s)
 		member := func() []byte {
 			s := restored(t, backup)
@@ -175,7 +175,7 @@ func TestDuplicateReportsAVerdictFromLevel6(t *testing.T) {
 	w.run(message(inbox.Call{Kind: inbox.Stop, Key: resolved.Key}))
 	w.run(message(inbox.Call{Kind: inbox.Resolve, Key: resolved.Key, Verdict: inbox.WasApplied}))
 	require.False(t, w.run(message(resolved)).Inbox.Resolved)
-	w.apply(&Entry{Rise: 6})
+	w.apply(&Entry{NewLevel: 6})
 	w.s = restored(t, snapshotOf(t, w.s))
 	require.True(t, w.run(message(resolved)).Inbox.Resolved)
 	require.False(t, w.run(message(processed)).Inbox.Resolved)

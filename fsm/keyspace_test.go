@@ -147,7 +147,7 @@ func TestKeySpaceMatchesMapModel(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld(t, Change{RemovalsPerEntry, budget})
 		if rapid.Bool().Draw(rt, "level 7") {
-			w.apply(&Entry{Rise: refreshLevel})
+			w.apply(&Entry{NewLevel: refreshLevel})
 		}
 		mixes := mixesAt(w.s.Level())
 		m := &model{keys: map[string]record{}}

@@ -54,7 +54,7 @@ func TestLevel3MatchesGoldenFile(t *testing.T) {
 	w := &transcript{world: newWorld(t)}
 	holder, waiter, closing := w.newOwner(1, 5000), w.newOwner(2, 60_000), w.newOwner(3, 60_000)
 	w.recordSnapshot()
-	w.record(&Entry{Rise: 3})
+	w.record(&Entry{NewLevel: 3})
 	w.expect(NoFailure, nil, &Command{Kind: SetSettings, Changes: []Change{
 		{InboxMemoryBytes, 64 * mib}, {InboxConsumerRecords, 4}, {InboxConsumerBytes, 8 * mib},
 		{HTTPKeyRecords, 7}, {HTTPKeyBytes, 2 * mib}, {EphemeralKeys, 2}}})

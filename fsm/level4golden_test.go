@@ -13,7 +13,7 @@ import (
 // Release 0.4.0 returns the same responses, digests and snapshots for the entries in the file.
 func TestLevel4MatchesGoldenFile(t *testing.T) {
 	w := &transcript{world: newWorld(t)}
-	w.record(&Entry{Rise: 4})
+	w.record(&Entry{NewLevel: 4})
 	for _, recordFeature := range []func(){
 		w.recordClientSlots, w.recordLockQueue, w.recordStops, w.recordCorrection, w.recordLeases, w.recordShares,
 		w.recordExpiryTurns, w.recordClockMark,

@@ -7,7 +7,7 @@ import (
 
 func TestLevel5MatchesGoldenFile(t *testing.T) {
 	w := &transcript{world: newWorld(t)}
-	w.record(&Entry{Rise: 5})
+	w.record(&Entry{NewLevel: 5})
 	w.set(Change{InboxRetention, second}, Change{RemovalsPerEntry, 1}, Change{ClientAnswerBytes, 64 * kib})
 	oversized := event("oversized", "", 0)
 	oversized.Inbox.Result = []byte(strings.Repeat("x", 64*kib))

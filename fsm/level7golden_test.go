@@ -12,10 +12,10 @@ import (
 func TestLevel7MatchesGoldenFile(t *testing.T) {
 	w := &transcript{world: newWorld(t)}
 	w.time = second
-	w.record(&Entry{Rise: 6})
+	w.record(&Entry{NewLevel: 6})
 	w.expect(UnknownCommand, nil, txn(nil, refresh("early", hour)))
 	w.expect(UnknownCommand, nil, txn(nil, putKeepTTL("early", "v")))
-	w.record(&Entry{Rise: 7})
+	w.record(&Entry{NewLevel: 7})
 	for _, recordFeature := range []func(){
 		w.recordKeptTTLs, w.recordRefreshes, w.recordRefreshesWithWrites, w.recordReplayedRefreshes, w.recordOwnedKeys,
 	} {

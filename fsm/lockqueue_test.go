@@ -58,7 +58,7 @@ func TestPermanentHolderFromLevel3StaysAndIsReported(t *testing.T) {
 	w := worldAt(t, 3)
 	key := w.newOwner(1, 5000).queue("job")
 	w.run(opCommand(put(key, "permanent")))
-	w.apply(&Entry{Rise: protectedQueueLevel})
+	w.apply(&Entry{NewLevel: protectedQueueLevel})
 	w.advanceTime(5000)
 	w.s = restored(t, snapshotOf(t, w.s))
 	next := w.newOwner(2, minute)
@@ -128,7 +128,7 @@ func TestQueueIndexAgreesWithTheKeys(t *testing.T) {
 		for range 25 {
 			w.time += rapid.Uint64Range(0, 600).Draw(r, "delay")
 			e := rapid.SampledFrom(owners).Draw(r, "owner").entry(txnOf(rapid.SliceOfN(op, 1, 3).Draw(r, "ops")...))
-			e.Rise = rapid.SampledFrom([]uint64{0, 0, 0, 0, 0, 0, 0, 0, 0, protectedQueueLevel}).Draw(r, "level")
+			e.NewLevel = rapid.SampledFrom([]uint64{0, 0, 0, 0, 0, 0, 0, 0, 0, protectedQueueLevel}).Draw(r, "level")
 			w.apply(e)
 			indexed, unowned := 0, 0
 			for _, name := range names {

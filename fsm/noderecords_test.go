@@ -12,8 +12,8 @@ func TestNodeRecordsAreFoundAnywhereInAnEntry(t *testing.T) {
 	a, b := Node{ID: "a", Folder: Incarnation{1}}, Node{ID: "b", Folder: Incarnation{2}}
 	other := Item{Kind: ItemUnregistered, Command: []byte{byte(ItemNode), 0}}
 	keepalives := []Keepalive{{Client: 6, Progress: registry.Progress{First: 1, Received: []registry.Range{{Low: 3, High: 6}}}}}
-	for _, rise := range []uint64{0, FeatureLevel} {
-		e := Entry{Rise: rise, Time: 300, Wall: 1 << 40, Keepalives: keepalives, Items: []Item{other}}
+	for _, levelChange := range []uint64{0, FeatureLevel} {
+		e := Entry{NewLevel: levelChange, Time: 300, Wall: 1 << 40, Keepalives: keepalives, Items: []Item{other}}
 		require.Empty(t, NodeRecords(e.Encode(nil)))
 		e.Items = append(e.Items, Item{Kind: ItemNode, Node: a}, other, Item{Kind: ItemNode, Node: b})
 		encoded := e.Encode(nil)

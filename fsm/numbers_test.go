@@ -16,7 +16,7 @@ import (
 // with a lower bound.
 func atLevel2(t *testing.T) *world {
 	w := newWorld(t)
-	w.apply(&Entry{Rise: 2})
+	w.apply(&Entry{NewLevel: 2})
 	return w
 }
 

@@ -26,7 +26,7 @@ func (h *history) entry(t *rapid.T) *Entry {
 	h.time += rapid.Uint64Range(0, 1500).Draw(t, "pass")
 	e := &Entry{Time: h.time, Wall: h.time + rapid.Uint64Range(0, 1000).Draw(t, "wall")}
 	if rapid.IntRange(0, 9).Draw(t, "rises") == 0 {
-		e.Rise = rapid.Uint64Range(2, FeatureLevel).Draw(t, "level")
+		e.NewLevel = rapid.Uint64Range(2, FeatureLevel).Draw(t, "level")
 	}
 	for range rapid.IntRange(0, 2).Draw(t, "touches") {
 		e.Keepalives = append(e.Keepalives, Keepalive{Client: id(t), Verifier: verifierOf(id(t)), Progress: progress(t)})

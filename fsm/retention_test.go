@@ -14,7 +14,7 @@ func TestHTTPRetentionAppliesToStoredKeys(t *testing.T) {
 		{2, minute, day, 0}, {3, minute, day, 2},
 	} {
 		w := newWorld(t, Change{InboxRecords, 2}, Change{HTTPRetention, x.from})
-		w.apply(&Entry{Rise: x.level})
+		w.apply(&Entry{NewLevel: x.level})
 		for _, route := range []string{"\x00put", "\x00txn"} {
 			c := messageCall(inbox.Process, "key", "x")
 			c.ConsumerKey = inbox.ConsumerKey{Scope: inbox.ScopeHTTP, Name: route}
@@ -27,7 +27,7 @@ func TestHTTPRetentionAppliesToStoredKeys(t *testing.T) {
 		}
 		require.Equal(t, x.left, w.s.Inbox().Stats().Records, "%+v", x)
 		if x.to == minute {
-			w.apply(&Entry{Rise: 3})
+			w.apply(&Entry{NewLevel: 3})
 			require.Zero(t, w.s.Inbox().Stats().Records, "the upgrade applies an earlier change")
 		}
 	}
@@ -36,7 +36,7 @@ func TestHTTPRetentionAppliesToStoredKeys(t *testing.T) {
 func TestOmittedRedeliveryHorizonIsKeptAtLevel3AndAbove(t *testing.T) {
 	for level, want := range map[uint64]Failure{2: NoFailure, 3: InboxFailure + Failure(inbox.RetentionTooShort)} {
 		w := newWorld(t)
-		w.apply(&Entry{Rise: level})
+		w.apply(&Entry{NewLevel: level})
 		declare := func(s inbox.Spans) Failure {
 			return w.run(message(inbox.Call{Kind: inbox.SetConsumer, Declared: true, Spans: s})).Failure
 		}
@@ -100,11 +100,11 @@ func TestUndeclaredConsumerFollowsARaisedRetentionFromLevel8(t *testing.T) {
 	}
 }
 
-func TestRiseToLevel8AppliesAnEarlierRaiseOfTheRetention(t *testing.T) {
+func TestChangeToLevel8AppliesAnEarlierRaiseOfTheRetention(t *testing.T) {
 	w := worldAt(t, 7)
 	w.run(message(messageCall(inbox.Process, "m", "x")))
 	w.setInboxRetention(30 * day)
-	w.apply(&Entry{Rise: 8})
+	w.apply(&Entry{NewLevel: 8})
 	want := inbox.Spans{Retention: 30 * day, ResultRetention: 30 * day, EntityRetention: 30 * day}
 	require.Equal(t, want, w.periodsOf("payments"))
 }

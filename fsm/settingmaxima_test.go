@@ -21,7 +21,7 @@ func TestHigherQuotasRequireFeatureLevel5(t *testing.T) {
 		a := set(limit + 1)
 		require.Equal(t, []any{InvalidSetting, info.Name, uint64(0)}, []any{a.Failure, a.Detail, a.Limit})
 
-		w.apply(&Entry{Rise: 5})
+		w.apply(&Entry{NewLevel: 5})
 		require.Equal(t, NoFailure, set(5*limit).Failure)
 		require.Equal(t, InvalidSetting, set(info.Max+1).Failure)
 		require.Equal(t, 5*limit, w.s.Settings()[setting])
@@ -37,17 +37,17 @@ func TestInitialQuotasAreCappedUntilFeatureLevel5(t *testing.T) {
 		mustApply(t, s, &Entry{Items: []Item{{Kind: ItemGenesis, Genesis: Genesis{Settings: initial.ForGenesis()}}}})
 		require.True(t, s.Born())
 
-		rise := func(current Settings, from, to uint64) Settings {
+		levelChange := func(current Settings, from, to uint64) Settings {
 			changes := append(initial.AddedBetween(from, to), initial.UncappedBetween(from, to, current)...)
 			next, err := current.withAt(to, changes)
 			require.Nil(t, err)
 			return next
 		}
-		require.Equal(t, initial, rise(s.Settings(), 1, 5))
-		held := rise(s.Settings(), 1, 4)
+		require.Equal(t, initial, levelChange(s.Settings(), 1, 5))
+		held := levelChange(s.Settings(), 1, 4)
 		require.Equal(t, limit, held[setting])
-		require.Equal(t, initial, rise(held, 4, 5))
+		require.Equal(t, initial, levelChange(held, 4, 5))
 		held[setting] = limit / 2
-		require.Equal(t, held, rise(held, 4, 5), "an operator's value stays")
+		require.Equal(t, held, levelChange(held, 4, 5), "an operator's value stays")
 	}
 }

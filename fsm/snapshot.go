@@ -223,7 +223,7 @@ func (s *State) loadHead(b []byte) error {
 	s.loadPhase(r)
 	genesis := decodeGenesis(r)
 	s.adoptGenesis(&genesis)
-	s.rises = decodeRises(r)
+	s.levelChanges = decodeLevelChanges(r)
 	s.replaced = decodeReplaced(r)
 	s.applyExpiryRules()
 	return r.Done()

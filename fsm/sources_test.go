@@ -12,7 +12,7 @@ import (
 func TestSourceKeysOfResultsAreStoredAtLevel3AndAbove(t *testing.T) {
 	for level, want := range map[uint64][]string{2: nil, 3: {"n..", "a..b"}} {
 		w := newWorld(t)
-		w.apply(&Entry{Rise: level})
+		w.apply(&Entry{NewLevel: level})
 		require.Zero(t, w.run(&Command{Kind: SetAccess, Access: []access.Change{
 			{Verb: access.SetRole, Role: access.Role{Name: "r", Grants: []access.Grant{{Right: access.Administer}}}},
 			{Verb: access.SetUser, User: access.User{Name: "u", Roles: []string{"r"}}},

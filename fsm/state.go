@@ -23,12 +23,12 @@ type State struct {
 
 	// The cluster's identity and history. Copies of the state share the two slices, so their
 	// elements never change, and an append must reallocate.
-	initialized bool // genesis has been applied
-	jumpPending bool // see JumpPending; implies initialized
-	clusterName string
-	incarnation Incarnation
-	replaced    []Replaced // predecessor clusters, oldest first
-	rises       []Rise     // feature level history, in strictly increasing order of level
+	initialized  bool // genesis has been applied
+	jumpPending  bool // see JumpPending; implies initialized
+	clusterName  string
+	incarnation  Incarnation
+	replaced     []Replaced    // predecessor clusters, oldest first
+	levelChanges []LevelChange // feature level history, in strictly increasing order of level
 
 	// The data that commands read and change.
 	settings  Settings
@@ -184,6 +184,6 @@ func (s *State) appendHead(b []byte) []byte {
 	b = s.appendPhase(b)
 	genesis := Genesis{s.clusterName, s.incarnation, s.settings}
 	b = genesis.append(b)
-	b = appendRises(b, s.rises)
+	b = appendLevelChanges(b, s.levelChanges)
 	return appendReplaced(b, s.replaced)
 }

@@ -43,11 +43,11 @@ func TestWallTimesSurviveOutagesAndRestores(t *testing.T) {
 
 func TestWallTimesAreUnknownBeforeTheirFeatureLevel(t *testing.T) {
 	w := clockWorld{world: *newWorld(t), real: 1000 * day}
-	w.apply(&Entry{Rise: wallTimeLevel - 1, Wall: w.real})
+	w.apply(&Entry{NewLevel: wallTimeLevel - 1, Wall: w.real})
 	w.process(0, "old")
 	require.Zero(t, w.s.anchors)
 	w.real += hour
-	w.apply(&Entry{Rise: wallTimeLevel, Wall: w.real})
+	w.apply(&Entry{NewLevel: wallTimeLevel, Wall: w.real})
 	w.process(0, "new")
 	require.Zero(t, w.wallOf("old"))
 	require.Equal(t, w.real, w.wallOf("new"))

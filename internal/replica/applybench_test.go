@@ -51,7 +51,7 @@ func BenchmarkBatches(b *testing.B) {
 		return m.ApplyBatch([]*raft.Log{{Index: index, Term: 1, Data: data}})[0].(applied).results
 	}
 	apply(fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "bench", Settings: fsm.DefaultSettings()}}}})
-	client := apply(fsm.Entry{Rise: fsm.FeatureLevel, Items: []fsm.Item{{Kind: fsm.ItemRegister}}})[0].Client.ID
+	client := apply(fsm.Entry{NewLevel: fsm.FeatureLevel, Items: []fsm.Item{{Kind: fsm.ItemRegister}}})[0].Client.ID
 	m.archiver.allowGenerations()
 
 	next := batchSource(size)

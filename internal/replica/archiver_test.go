@@ -48,7 +48,7 @@ func newArchivingMachine(t *testing.T) *archivingMachine {
 	settings := fsm.DefaultSettings()
 	settings[fsm.InboxRetention] = 1000
 	m.apply(&fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{Incarnation: fsm.Incarnation{1}, Settings: settings}}}})
-	m.apply(&fsm.Entry{Rise: fsm.FeatureLevel})
+	m.apply(&fsm.Entry{NewLevel: fsm.FeatureLevel})
 	return m
 }
 

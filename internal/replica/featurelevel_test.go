@@ -75,8 +75,8 @@ func TestFeatureLevelIsPreparedBeforeUpgradeEntryIsStored(t *testing.T) {
 		ready = append(ready, level)
 		return nil
 	}}
-	entry := func(index, rise uint64) *raft.Log {
-		return &raft.Log{Index: index, Data: (&fsm.Entry{Rise: rise}).Encode(nil)}
+	entry := func(index, levelChange uint64) *raft.Log {
+		return &raft.Log{Index: index, Data: (&fsm.Entry{NewLevel: levelChange}).Encode(nil)}
 	}
 	require.NoError(t, l.StoreLog(entry(1, 0)))
 	require.ErrorIs(t, l.StoreLogs([]*raft.Log{entry(2, 0), entry(3, 3)}), errUnsupported)

@@ -23,7 +23,7 @@ func (l hookedLog) StoreLogs(logs []*raft.Log) error {
 		if e.Type != raft.LogCommand {
 			continue
 		}
-		if level := fsm.RisesTo(e.Data); level > 0 {
+		if level := fsm.NewLevelOf(e.Data); level > 0 {
 			if err := l.prepareLevel(level); err != nil {
 				return err
 			}

@@ -189,7 +189,7 @@ func (l *leadership) housekeeping(ctx context.Context) {
 	view := l.machine.View()
 	l.proposeRecords(ctx, view)
 	if level := l.upgrader.due(ctx, view); level > 0 {
-		item := l.settingsForRise(view, level)
+		item := l.settingsForLevel(view, level)
 		l.propose.Propose(Proposal{Internal: true, NewLevel: level, Item: item, Reply: func(fsm.Result, error) {}})
 	}
 	if claim, ok := l.digestCheck.claim(ctx); ok {
@@ -197,9 +197,9 @@ func (l *leadership) housekeeping(ctx context.Context) {
 	}
 }
 
-// settingsForRise returns the item that initializes the settings which a higher feature level adds
+// settingsForLevel returns the item that initializes the settings which a higher feature level adds
 // or uncaps, because the genesis entry could not include them. It returns nil if there are none.
-func (l *leadership) settingsForRise(view *fsm.State, to uint64) *fsm.Item {
+func (l *leadership) settingsForLevel(view *fsm.State, to uint64) *fsm.Item {
 	initial, from := l.genesis.Settings, view.Level()
 	changes := append(initial.AddedBetween(from, to), initial.UncappedBetween(from, to, view.Settings())...)
 	if len(changes) == 0 {

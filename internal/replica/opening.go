@@ -58,8 +58,8 @@ func (l *leadership) commitMinLevel(ctx context.Context) error {
 		return nil
 	}
 	l.log.Info("raising the feature level to the minimum", "now", view.Level(), "next", fsm.MinServingLevel)
-	entry := fsm.Entry{Rise: fsm.MinServingLevel}
-	if item := l.settingsForRise(view, fsm.MinServingLevel); item != nil {
+	entry := fsm.Entry{NewLevel: fsm.MinServingLevel}
+	if item := l.settingsForLevel(view, fsm.MinServingLevel); item != nil {
 		entry.Items = []fsm.Item{*item}
 	}
 	enablesAuth := !founded(view) && l.initialAuth()

@@ -232,7 +232,7 @@ func (b *entryBuilder) build(batch []Proposal) *fsm.Entry {
 	e := &b.entry
 	for i := range batch {
 		x := &batch[i]
-		e.Rise = max(e.Rise, x.NewLevel)
+		e.NewLevel = max(e.NewLevel, x.NewLevel)
 		switch {
 		case x.Keepalive != nil:
 			e.Keepalives = append(e.Keepalives, *x.Keepalive)

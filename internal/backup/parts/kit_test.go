@@ -92,7 +92,7 @@ func newWorld(t require.TestingT, level uint64) *world {
 	}
 	genesis := fsm.Genesis{ClusterName: "shop", Incarnation: clusterID, Settings: fsm.DefaultSettings()}
 	w.apply(fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: genesis}}})
-	w.apply(fsm.Entry{Rise: level})
+	w.apply(fsm.Entry{NewLevel: level})
 	return w
 }
 

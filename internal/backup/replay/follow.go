@@ -187,7 +187,7 @@ func (f *follower) stateAfter(w *witness) (*fsm.State, error) {
 		if e.Type != raft.LogCommand {
 			continue
 		}
-		if level := fsm.RisesTo(e.Data); level > fsm.FeatureLevel {
+		if level := fsm.NewLevelOf(e.Data); level > fsm.FeatureLevel {
 			return nil, unknownLevel(fmt.Sprint("entry ", e.Index), level)
 		}
 		_, _ = s.Apply(e.Index, e.Term, e.Data) // every node skips an entry that it cannot decode

@@ -188,7 +188,7 @@ func TestClaimOutweighsTheDigestsOfOneNode(t *testing.T) {
 
 func TestUnknownFeatureLevelStopsTheReplay(t *testing.T) {
 	w := newWorld(t, 4)
-	w.add(fsm.Entry{Rise: fsm.FeatureLevel + 1})
+	w.add(fsm.Entry{NewLevel: fsm.FeatureLevel + 1})
 	w.base(1)
 	w.ship(2, 5)
 	w.requireStopsAt(latest, 4, fmt.Sprintf("entry 5 has feature level %d", fsm.FeatureLevel+1), "use a newer version")
@@ -203,7 +203,7 @@ func TestReplayArchivesAcrossLevelChanges(t *testing.T) {
 	w := newWorld(t, 2)
 	for i := range 70 {
 		if level := uint64(i/10 + 1); i%10 == 0 && 1 < level && level <= fsm.FeatureLevel {
-			w.add(fsm.Entry{Rise: level})
+			w.add(fsm.Entry{NewLevel: level})
 		}
 		w.run(process(i), process(i/2), process(max(0, i-15)))
 	}
@@ -366,7 +366,7 @@ func TestEachPhaseReportsItsProgress(t *testing.T) {
 func TestRefreshesAndKeptTTLsAreRestored(t *testing.T) {
 	const hour = 3_600_000
 	w := newWorld(t, 1)
-	w.add(fsm.Entry{Rise: fsm.FeatureLevel})
+	w.add(fsm.Entry{NewLevel: fsm.FeatureLevel})
 	for _, op := range []fsm.Op{{Kind: fsm.Put}, {Kind: fsm.Refresh, TTL: hour}, {Kind: fsm.PutKeepTTL}, {Kind: fsm.Refresh, TTL: 2 * hour}} {
 		op.Key = []byte("k")
 		w.run(fsm.Command{Kind: op.Kind, Op: op}) // at index 3 to 6, one second apart

@@ -143,7 +143,7 @@ func (r *run) step(ctx context.Context, e *raft.Log, s history.Segment) error {
 }
 
 func (r *run) apply(e *raft.Log, s history.Segment) error {
-	if level := fsm.RisesTo(e.Data); level > fsm.FeatureLevel {
+	if level := fsm.NewLevelOf(e.Data); level > fsm.FeatureLevel {
 		return &logError{index: e.Index, err: unknownLevel(fmt.Sprint("entry ", e.Index), level)}
 	}
 	// Only applying an entry shows whether it exceeds a revision. A copy slows down the next

@@ -96,7 +96,7 @@ func isWrite(e *raft.Log) bool {
 		return false
 	}
 	entry, err := fsm.DecodeEntry(e.Data)
-	return err != nil || entry.Rise > 0 ||
+	return err != nil || entry.NewLevel > 0 ||
 		slices.ContainsFunc(entry.Items, func(it fsm.Item) bool { return it.Kind != fsm.ItemClaim })
 }
 

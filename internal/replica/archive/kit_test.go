@@ -72,7 +72,7 @@ func newFixture(t testing.TB, fs vfs.FS, changes ...fsm.Change) *fixture {
 	require.NoError(t, f.reopen())
 	t.Cleanup(func() { require.NoError(t, f.store.Close()) })
 	f.applyEntry(genesis(changes...))
-	f.applyEntry(&fsm.Entry{Rise: fsm.FeatureLevel})
+	f.applyEntry(&fsm.Entry{NewLevel: fsm.FeatureLevel})
 	return f
 }
 

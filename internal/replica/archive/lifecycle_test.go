@@ -67,7 +67,7 @@ type life struct {
 func newLife() *life {
 	l := &life{dir: parent, state: fsm.New(), reference: fsm.New()}
 	l.apply(genesis())
-	l.apply(&fsm.Entry{Rise: fsm.FeatureLevel})
+	l.apply(&fsm.Entry{NewLevel: fsm.FeatureLevel})
 	l.apply(&fsm.Entry{Items: []fsm.Item{
 		declare(lifeConsumers[0], 100_000, shortRetention), declare(lifeConsumers[1], shortRetention, shortRetention)}})
 	return l

@@ -125,7 +125,7 @@ func (s *simulation) randomEntry() *fsm.Entry {
 		e.Wall = last.Wall() + 10_000
 	}
 	if s.random.IntN(10) == 0 {
-		e.Rise = pick[uint64](s.random, 3, 3, 4, fsm.FeatureLevel) // the order of expiry depends on the level
+		e.NewLevel = pick[uint64](s.random, 3, 3, 4, fsm.FeatureLevel) // the order of expiry depends on the level
 	}
 	for range s.random.IntN(5) {
 		e.Items = append(e.Items, item(s.randomCall(last.Inbox(), pick(s.random, consumers...))))

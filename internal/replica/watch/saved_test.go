@@ -27,7 +27,7 @@ type ledger struct {
 
 func newLedger(t require.TestingT, historyBytes int) *ledger {
 	l := &ledger{source: newSource(t, historyBytes)}
-	l.commit(fsm.Entry{Rise: fsm.MinServingLevel})
+	l.commit(fsm.Entry{NewLevel: fsm.MinServingLevel})
 	return l
 }
 

@@ -352,7 +352,7 @@ func TestLockoutCheckDoesNotAllocateForOrdinaryWrites(t *testing.T) {
 	s := fsm.New()
 	for i, e := range []*fsm.Entry{
 		{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{Settings: fsm.DefaultSettings()}}}},
-		{Rise: fsm.FeatureLevel},
+		{NewLevel: fsm.FeatureLevel},
 		{Items: []fsm.Item{{Kind: fsm.ItemUnregistered, Command: (&fsm.Command{Kind: fsm.SetAccess, Access: []access.Change{
 			{Verb: access.SetRole, Role: access.Role{Name: "r"}}, {Verb: access.SetUser, User: access.User{Name: "u"}}}}).Encode()}}},
 	} {

@@ -110,7 +110,7 @@ func TestKeyedWriteMatchesRecordsOfFeatureLevel1(t *testing.T) {
 		return decide(command(key, fingerprint, identity))
 	}
 	require.Equal(t, inbox.Processed, send("before", "f", ""), "level 1 stored no identity")
-	apply(&fsm.Entry{Rise: fsm.MinServingLevel})
+	apply(&fsm.Entry{NewLevel: fsm.MinServingLevel})
 	require.Equal(t, inbox.Duplicate, send("before", "f", "if a"))
 	require.Equal(t, inbox.Conflict, send("before", "g", "if b"))
 	apply(&fsm.Entry{Time: 1})

@@ -36,7 +36,7 @@ var testVerifier = registry.Verifier{1}
 func newTestState(t *testing.T) *testState {
 	s := &testState{State: fsm.New(), t: t}
 	s.apply(fsm.Item{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "test", Settings: fsm.DefaultSettings()}})
-	s.applyEntry(&fsm.Entry{Rise: fsm.FeatureLevel})
+	s.applyEntry(&fsm.Entry{NewLevel: fsm.FeatureLevel})
 	registration := registry.Registration{Verifier: testVerifier, TTL: fsm.MaxLockTTL}
 	registered := s.apply(fsm.Item{Kind: fsm.ItemRegister, Register: registration})
 	s.client = registered[0].Client.ID

@@ -15,7 +15,7 @@ func WithOldLog(level uint64, key string) func(*Node) {
 	put := fsm.Command{Kind: fsm.Put, Op: op}
 	entries := []fsm.Entry{{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: genesis}}}}
 	if level > 1 {
-		entries = append(entries, fsm.Entry{Rise: level})
+		entries = append(entries, fsm.Entry{NewLevel: level})
 	}
 	entries = append(entries, fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemUnregistered, Command: put.Encode()}}})
 	return func(m *Node) { m.oldLog = entries }

@@ -222,7 +222,7 @@ func (a *applier) genesis(genesis *Genesis) {
 // adoptGenesis sets the cluster's name, ID and settings.
 func (s *State) adoptGenesis(genesis *Genesis) {
 	s.clusterName = genesis.ClusterName
-	s.incarnation = genesis.Incarnation
+	s.clusterID = genesis.ClusterID
 	s.settings = genesis.Settings
 }
 
@@ -230,7 +230,7 @@ func (s *State) adoptGenesis(genesis *Genesis) {
 // has lost its directory has also lost the record of its Raft vote.
 func (a *applier) node(node *Node) {
 	old, known := a.state.nodes.Get(node.ID)
-	directoryChanged := known && old.Folder != node.Folder
+	directoryChanged := known && old.DirectoryID != node.DirectoryID
 	if directoryChanged || node.ID == "" {
 		a.add(failure(InvalidCommand))
 		return

@@ -89,9 +89,9 @@ func TestResetClockMarkKeepsWindowsThatTheErrorDoesNotEnd(t *testing.T) {
 
 func TestResetClockMarkKeepsFencingTokensAfterARestore(t *testing.T) {
 	w := newClockWorld(t, second, day)
-	w.s.Restore("test", Incarnation{1})
+	w.s.Restore("test", ID{1})
 	before := w.begin(365*day, "before") // the counters jump to the wrong time
-	w.s.Restore("test", Incarnation{2})
+	w.s.Restore("test", ID{2})
 	require.EqualValues(t, 365*day, w.reset().Ops[0].Number)
 	require.Greater(t, w.begin(0, "after").Inbox.Fence, before.Inbox.Fence)
 	require.Greater(t, w.s.Revision(), before.Revision)

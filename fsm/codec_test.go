@@ -42,8 +42,8 @@ func entryWithAllItems() *Entry {
 		{Kind: ItemUnregistered, Command: (&Command{Kind: SetSettings, Changes: []Change{{Window, 5}}}).Encode()},
 		{Kind: ItemUnregistered, Command: message(messageCall(inbox.Process, "order-1", "usd-100"), increment("balance", -100)).Encode()},
 		{Kind: ItemUnregistered, Command: message(begin).Encode()},
-		{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "c", Incarnation: Incarnation{1}, Settings: formatDefaults()}},
-		{Kind: ItemNode, Node: Node{ID: "n1", Folder: Incarnation{2}, RaftAddress: "r", ClientAddress: "c", HTTPAddress: "h", Version: "v", FeatureLevel: 1}},
+		{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "c", ClusterID: ID{1}, Settings: formatDefaults()}},
+		{Kind: ItemNode, Node: Node{ID: "n1", DirectoryID: ID{2}, RaftAddress: "r", ClientAddress: "c", HTTPAddress: "h", Version: "v", FeatureLevel: 1}},
 		{Kind: ItemClaim, Claim: Claim{Index: 4, Sum: 5, Scheme: DigestScheme}},
 		{Kind: 40, Command: []byte("of a later version")},
 	}}

@@ -188,7 +188,7 @@ func TestGenesisIsRequiredFirstAndAppliesOnlyOnce(t *testing.T) {
 	r := mustApply(t, s, &Entry{Items: []Item{
 		{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(1)}},
 		{Kind: ItemGroup, Group: Group{Client: 1, Requests: make([]Request, 2)}},
-		{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "a", Incarnation: Incarnation{1}, Settings: DefaultSettings()}},
+		{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "a", ClusterID: ID{1}, Settings: DefaultSettings()}},
 		{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(1)}},
 	}})
 	for _, x := range r[:3] {
@@ -198,20 +198,20 @@ func TestGenesisIsRequiredFirstAndAppliesOnlyOnce(t *testing.T) {
 	require.Equal(t, registry.Applied, r[3].Outcome)
 	require.NotNil(t, r[4].Client)
 	digest := s.Digest()
-	mustApply(t, s, &Entry{Items: []Item{{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "b", Incarnation: Incarnation{2}, Settings: DefaultSettings()}}}})
+	mustApply(t, s, &Entry{Items: []Item{{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "b", ClusterID: ID{2}, Settings: DefaultSettings()}}}})
 	require.Equal(t, digest, s.Digest(), "a second genesis changes nothing")
-	require.Equal(t, Incarnation{1}, s.Incarnation())
+	require.Equal(t, ID{1}, s.ClusterID())
 }
 
 func TestG2NodeCannotChangeDataDirectory(t *testing.T) {
 	w := newWorld(t)
-	node := Node{ID: "n1", Folder: Incarnation{1}, ClientAddress: "a:1"}
+	node := Node{ID: "n1", DirectoryID: ID{1}, ClientAddress: "a:1"}
 	w.apply(&Entry{Items: []Item{{Kind: ItemNode, Node: node}}})
 	moved := node
 	moved.ClientAddress = "b:1"
 	w.apply(&Entry{Items: []Item{{Kind: ItemNode, Node: moved}}})
 	emptied := node
-	emptied.Folder = Incarnation{2}
+	emptied.DirectoryID = ID{2}
 	r := w.apply(&Entry{Items: []Item{{Kind: ItemNode, Node: emptied}}})
 	require.Equal(t, InvalidCommand, responseOf(t, r[0]).Failure)
 	got, _ := w.s.Node("n1")

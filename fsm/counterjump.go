@@ -48,7 +48,7 @@ func (s *State) jumped(counter uint64) uint64 {
 	if clockUsable {
 		return wallMicros
 	}
-	offset := binary.BigEndian.Uint64(s.incarnation[:]) % (fallbackJump / 2)
+	offset := binary.BigEndian.Uint64(s.clusterID[:]) % (fallbackJump / 2)
 	return counter + fallbackJump + offset
 }
 

@@ -45,7 +45,7 @@ func TestCountersIncreaseAcrossAnySequenceOfRestores(t *testing.T) {
 		for range 5 {
 			backups = append(backups, s)
 			s = backups[rapid.IntRange(0, len(backups)-1).Draw(rt, "backup")].Copy()
-			s.Restore(rapid.SampledFrom([]string{"test", "copy"}).Draw(rt, "name"), Incarnation{rapid.Byte().Draw(rt, "id")})
+			s.Restore(rapid.SampledFrom([]string{"test", "copy"}).Draw(rt, "name"), ID{rapid.Byte().Draw(rt, "id")})
 			s = restored(t, snapshotOf(t, s))
 			// Also test a state that is recovered again before it has applied its first entry.
 			backups = append(backups, s.Copy())
@@ -59,7 +59,7 @@ func TestCountersIncreaseAcrossAnySequenceOfRestores(t *testing.T) {
 
 func TestCountersJumpOnlyOnce(t *testing.T) {
 	s := newInitializedState(t, 0)
-	s.Restore("test", Incarnation{1})
+	s.Restore("test", ID{1})
 	require.EqualValues(t, 3, s.Level())
 	first := issue(t, s, year2026)
 	next := issue(t, restored(t, snapshotOf(t, s)), year2026+day)
@@ -69,9 +69,9 @@ func TestCountersJumpOnlyOnce(t *testing.T) {
 func TestRestoredCountersExceedSourceClusterDespiteWrongClock(t *testing.T) {
 	for _, wall := range []uint64{0, year2026 - day, 10 * year2026, math.MaxUint64} {
 		s := newInitializedState(t, 0)
-		s.Restore("test", Incarnation{1})
+		s.Restore("test", ID{1})
 		before := issue(t, s, year2026)
-		s.Restore("test", Incarnation{2})
+		s.Restore("test", ID{2})
 		requireIncrease(t, before, issue(t, s, wall), fallbackJump)
 	}
 }

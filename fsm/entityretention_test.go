@@ -101,7 +101,7 @@ func TestLateReplayCannotOverwriteANewerMessageFromLevel8(t *testing.T) {
 			require.Equal(t, "6", m.replayLate(m.overtakenAt(t, 8)))
 
 			w := m.overtakenAt(t, 8)
-			w.s.Restore(w.s.ClusterName(), Incarnation{9})
+			w.s.Restore(w.s.ClusterName(), ID{9})
 			require.Equal(t, "6", m.replayLate(w), "after a restore")
 		})
 	}

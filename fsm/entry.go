@@ -98,21 +98,21 @@ type Close struct {
 	Unresolved bool
 }
 
-// Incarnation is the random 128-bit ID of a cluster or a data directory.
-type Incarnation [16]byte
+// ID is the random 128-bit ID of a cluster or a data directory.
+type ID [16]byte
 
 // Genesis is the command that initializes a new cluster.
 type Genesis struct {
 	ClusterName string
-	Incarnation Incarnation
+	ClusterID   ID
 	Settings    Settings
 }
 
 // Node is the replicated record of a node's addresses, data directory and version.
 type Node struct {
 	ID string
-	// Folder identifies the node's data directory. It never changes for a given node ID.
-	Folder                                  Incarnation
+	// DirectoryID identifies the node's data directory. It never changes for a given node ID.
+	DirectoryID                             ID
 	RaftAddress, ClientAddress, HTTPAddress string
 	Version                                 string
 	FeatureLevel                            uint64
@@ -202,7 +202,7 @@ func appendRegistration(b []byte, reg *registry.Registration) []byte {
 // Append appends the canonical encoding of the record.
 func (n *Node) Append(b []byte) []byte {
 	b = canon.AppendBytes(b, n.ID)
-	b = append(b, n.Folder[:]...)
+	b = append(b, n.DirectoryID[:]...)
 	for _, s := range [...]string{n.RaftAddress, n.ClientAddress, n.HTTPAddress, n.Version} {
 		b = canon.AppendBytes(b, s)
 	}
@@ -211,7 +211,7 @@ func (n *Node) Append(b []byte) []byte {
 
 func (g *Genesis) append(b []byte) []byte {
 	b = canon.AppendBytes(b, g.ClusterName)
-	b = append(b, g.Incarnation[:]...)
+	b = append(b, g.ClusterID[:]...)
 	return g.Settings.append(b)
 }
 
@@ -347,14 +347,14 @@ func decodeRequest(r *canon.Reader) (q Request) {
 
 func decodeGenesis(r *canon.Reader) (g Genesis) {
 	g.ClusterName = string(r.Bytes(maxLabelBytes))
-	copy(g.Incarnation[:], r.Fixed(len(g.Incarnation)))
+	copy(g.ClusterID[:], r.Fixed(len(g.ClusterID)))
 	g.Settings = decodeSettings(r)
 	return g
 }
 
 func decodeNode(r *canon.Reader) *Node {
 	n := &Node{ID: string(r.Bytes(maxLabelBytes))}
-	copy(n.Folder[:], r.Fixed(len(n.Folder)))
+	copy(n.DirectoryID[:], r.Fixed(len(n.DirectoryID)))
 	for _, s := range [...]*string{&n.RaftAddress, &n.ClientAddress, &n.HTTPAddress, &n.Version} {
 		*s = string(r.Bytes(maxLabelBytes))
 	}

@@ -65,7 +65,7 @@ func TestStopSurvivesSnapshotAndRestore(t *testing.T) {
 	process := messageCall(inbox.Process, "m", "x")
 	w.run(message(inbox.Call{Kind: inbox.Stop, Key: process.Key}))
 	w.s = restored(t, snapshotOf(t, w.s))
-	w.s.Restore(w.s.ClusterName(), Incarnation{9})
+	w.s.Restore(w.s.ClusterName(), ID{9})
 	require.True(t, w.run(message(process, put("k", "v"))).Inbox.Stopped)
 	require.Equal(t, "-", w.value("k"))
 	w.run(message(inbox.Call{Kind: inbox.Unstop, Key: process.Key}))
@@ -102,7 +102,7 @@ func TestRestoredStateCanStartWithConsumersPaused(t *testing.T) {
 		backup := snapshotOf(t, w.s)
 		member := func() []byte {
 			s := restored(t, backup)
-			s.Restore(s.ClusterName(), Incarnation{9})
+			s.Restore(s.ClusterName(), ID{9})
 			s.PauseConsumers()
 			return snapshotOf(t, s)
 		}
@@ -118,7 +118,7 @@ func TestRestoredStateCanStartWithConsumersPaused(t *testing.T) {
 		require.Equal(t, inbox.Changed, w.status(message(inbox.Call{Kind: inbox.Resume})))
 		require.Equal(t, inbox.Processed, w.status(unseen))
 
-		w.s.Restore("clone", Incarnation{10})
+		w.s.Restore("clone", ID{10})
 		require.True(t, w.s.Inbox().AllPaused(), "a pause survives a plain restore")
 	}
 }

@@ -43,7 +43,7 @@ func (s *State) describeKey(r *record) EphemeralKey {
 	k := EphemeralKey{Key: r.key, Client: ownerOf(r.deadline)}
 	if r.inQueue() {
 		k.Lock, k.Token, _ = splitLockKey(r.key)
-		k.Held = len(s.predecessors(k.Lock, k.Token, 1)) == 0
+		k.Held = len(s.keysAhead(k.Lock, k.Token, 1)) == 0
 	}
 	return k
 }

@@ -85,7 +85,7 @@ func TestLevel3MatchesGoldenFile(t *testing.T) {
 	_, retained := w.s.Inbox().Get(brief.Key)
 	require.False(t, retained)
 
-	w.s.Restore("test", Incarnation{9})
+	w.s.Restore("test", ID{9})
 	w.text = append(w.text, "restore\n"...)
 	register := Item{Kind: ItemRegister, Register: registry.Registration{Verifier: verifierOf(4), TTL: 5000}}
 	late := &owner{n: 4, id: w.record(&Entry{Items: []Item{register}})[0].Client.ID}

@@ -21,7 +21,7 @@ func TestLevel4MatchesGoldenFile(t *testing.T) {
 		recordFeature()
 		w.recordSnapshot()
 	}
-	w.s.Restore("test", Incarnation{9})
+	w.s.Restore("test", ID{9})
 	w.text = append(w.text, "restore\n"...)
 	w.record(&Entry{})
 	w.recordSnapshot()

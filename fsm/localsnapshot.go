@@ -50,9 +50,9 @@ func (s *State) loadExtent(e inbox.Extent) (digest uint64, err error) {
 
 // SnapshotExtent identifies the archived messages that a local snapshot refers to.
 type SnapshotExtent struct {
-	Incarnation Incarnation
-	Index       uint64
-	Extent      inbox.Extent
+	ClusterID ID
+	Index     uint64
+	Extent    inbox.Extent
 }
 
 // ReadExtent returns the extent of a local snapshot. It reads only the start of the snapshot, so it
@@ -68,7 +68,7 @@ func ReadExtent(r io.Reader) (SnapshotExtent, error) {
 		}
 		in.check(extent.Load(kind, b))
 	}
-	return SnapshotExtent{s.incarnation, s.index, extent}, in.err
+	return SnapshotExtent{s.clusterID, s.index, extent}, in.err
 }
 
 // ImportSnapshot is like [ReadSnapshot], but passes finished messages to the archive callback, in

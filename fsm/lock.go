@@ -54,7 +54,7 @@ func (s *State) joinLock(o *Op, out *OpResult) *Response {
 		}
 		return failed(InvalidCommand, 0, "lock") // The same transaction has already joined this queue.
 	}
-	ahead := s.predecessors(name, token, maxPredecessors+1)
+	ahead := s.keysAhead(name, token, maxPredecessors+1)
 	if o.Kind == TryLock && len(ahead) > 0 {
 		return failed(LockHeld, 0, "lock")
 	}
@@ -72,7 +72,7 @@ func (s *State) joinLock(o *Op, out *OpResult) *Response {
 func (s *State) checkLock(key string) *Response {
 	name, token, _ := splitLockKey(key)
 	r := s.keys.get(key, s.time)
-	holdsLock := r.inQueue() && len(s.predecessors(name, token, 1)) == 0
+	holdsLock := r.inQueue() && len(s.keysAhead(name, token, 1)) == 0
 	if !holdsLock {
 		return failed(LockLost, 0, "lock")
 	}

@@ -72,7 +72,7 @@ func TestRestoreReleasesLocksAndSuspendsLockingForMaxTTL(t *testing.T) {
 	o := w.newOwner(1, 5000)
 	o.do(ephemeral("member", "v"), put("plain", "v"))
 	old := o.queue("job")
-	w.s.Restore(w.s.ClusterName(), Incarnation{9})
+	w.s.Restore(w.s.ClusterName(), ID{9})
 	w.s = restored(t, snapshotOf(t, w.s))
 	require.Equal(t, 1, w.s.Keys())
 	began := w.s.Time()

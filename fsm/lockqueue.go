@@ -84,8 +84,8 @@ func (k *keyspace) reindexQueueRange(start, end string) {
 	}
 }
 
-// predecessors returns up to limit keys of a lock's queue that precede the token, nearest first.
-func (s *State) predecessors(name string, token uint64, limit int) (keys []string) {
+// keysAhead returns up to limit keys of a lock's queue that precede the token, nearest first.
+func (s *State) keysAhead(name string, token uint64, limit int) (keys []string) {
 	lowest := lockKey(name, 0)
 	s.keys.queues.all.Ascend(lockKey(name, token-1), func(key string) bool {
 		if key < lowest {

@@ -134,7 +134,7 @@ func TestQueueIndexAgreesWithTheKeys(t *testing.T) {
 			for _, name := range names {
 				queue, n := scanQueue(w.s, name)
 				slices.Reverse(queue)
-				require.Equal(r, queue, w.s.predecessors(name, w.s.Revision()+1, len(queue)+1))
+				require.Equal(r, queue, w.s.keysAhead(name, w.s.Revision()+1, len(queue)+1))
 				indexed, unowned = indexed+len(queue), unowned+n
 			}
 			count, _ := w.s.UnownedQueueKeys()

@@ -9,7 +9,7 @@ import (
 )
 
 func TestNodeRecordsAreFoundAnywhereInAnEntry(t *testing.T) {
-	a, b := Node{ID: "a", Folder: Incarnation{1}}, Node{ID: "b", Folder: Incarnation{2}}
+	a, b := Node{ID: "a", DirectoryID: ID{1}}, Node{ID: "b", DirectoryID: ID{2}}
 	other := Item{Kind: ItemUnregistered, Command: []byte{byte(ItemNode), 0}}
 	keepalives := []Keepalive{{Client: 6, Progress: registry.Progress{First: 1, Received: []registry.Range{{Low: 3, High: 6}}}}}
 	for _, levelChange := range []uint64{0, FeatureLevel} {

@@ -57,7 +57,7 @@ func TestClientSlotsAreCountedPerUserAndInTheReserve(t *testing.T) {
 	require.NotNil(t, w.registerAs("anna", 0).Client)
 
 	w.s = unchanged.Copy()
-	w.s.Restore("test", Incarnation{1})
+	w.s.Restore("test", ID{1})
 	w.reload()
 	require.False(t, w.registerAs("anna", 1).Client.Reserved, "a restore frees every slot")
 	user, clients := unchanged.Registry().LargestUser()

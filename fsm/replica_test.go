@@ -57,7 +57,7 @@ func item(t *rapid.T) Item {
 	case 2:
 		return Item{Kind: ItemUnregistered, Command: command(t).Encode()}
 	case 3:
-		return Item{Kind: ItemNode, Node: Node{ID: "n", Folder: Incarnation{byte(id(t))}, Version: "v"}}
+		return Item{Kind: ItemNode, Node: Node{ID: "n", DirectoryID: ID{byte(id(t))}, Version: "v"}}
 	case 4:
 		return Item{Kind: ItemKind(rapid.IntRange(32, 63).Draw(t, "later")), Command: []byte("later")}
 	}
@@ -232,7 +232,7 @@ func stateWithAllRecordKinds(t testing.TB) *State {
 	a, b := w.register(1), w.register(2)
 	w.request(1, a, 1, 1, opCommand(put("k", "v")))
 	w.request(2, b, 1, 1, opCommand(Op{Kind: Put, Key: []byte("ttl"), Value: []byte("v"), TTL: 100_000}))
-	w.apply(&Entry{Items: []Item{{Kind: ItemNode, Node: Node{ID: "n1", Folder: Incarnation{1}, RaftAddress: "r", ClientAddress: "c", HTTPAddress: "h", Version: "v", FeatureLevel: 1}},
+	w.apply(&Entry{Items: []Item{{Kind: ItemNode, Node: Node{ID: "n1", DirectoryID: ID{1}, RaftAddress: "r", ClientAddress: "c", HTTPAddress: "h", Version: "v", FeatureLevel: 1}},
 		{Kind: ItemClose, Close: Close{Client: b, Verifier: verifierOf(2), First: 1, Unresolved: true}}}})
 	begin := messageCall(inbox.Begin, "m1", "x")
 	begin.External, begin.Entity, begin.Sequence = true, "e", 1

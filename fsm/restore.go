@@ -14,14 +14,14 @@ import (
 // If clusterName is unchanged, the new cluster replaces the old one. If the name differs, the new
 // cluster is a clone, and the old cluster's nodes and clients must not switch to it. See also
 // [State.JumpPending].
-func (s *State) Restore(clusterName string, id Incarnation) {
+func (s *State) Restore(clusterName string, id ID) {
 	if clusterName == s.clusterName {
-		s.replaced = append(slices.Clip(s.replaced), Replaced{s.incarnation, s.index, s.term})
+		s.predecessors = append(slices.Clip(s.predecessors), Predecessor{s.clusterID, s.index, s.term})
 	} else {
-		s.replaced = nil
+		s.predecessors = nil
 	}
 	s.clusterName = clusterName
-	s.incarnation = id
+	s.clusterID = id
 	s.entryWall = s.wall // raiseLevel records this time, and no entry supplies one here.
 	s.nodes = New().nodes
 	s.raiseLevel(jumpLevel)
@@ -37,38 +37,38 @@ func (s *State) Restore(clusterName string, id Incarnation) {
 // pausing changes the state's digest.
 func (s *State) PauseConsumers() { s.inbox.SetAllPaused(true) }
 
-// Replaced describes a predecessor: a cluster that was replaced by a restore or recovery.
-type Replaced struct {
-	Cluster Incarnation
+// Predecessor describes a predecessor: a cluster that was replaced by a restore or recovery.
+type Predecessor struct {
+	Cluster ID
 	// Index and Term identify the last entry inherited from the predecessor. The predecessor's
 	// later entries are lost.
 	Index, Term uint64
 }
 
 // Replaces returns the direct or indirect predecessor with the given ID, if there is one.
-func (s *State) Replaces(id Incarnation) (Replaced, bool) {
-	i := slices.IndexFunc(s.replaced, func(r Replaced) bool { return r.Cluster == id })
+func (s *State) Replaces(id ID) (Predecessor, bool) {
+	i := slices.IndexFunc(s.predecessors, func(r Predecessor) bool { return r.Cluster == id })
 	if i < 0 {
-		return Replaced{}, false
+		return Predecessor{}, false
 	}
-	return s.replaced[i], true
+	return s.predecessors[i], true
 }
 
-// Replaced returns the cluster's predecessors, oldest first.
-func (s *State) Replaced() []Replaced { return s.replaced }
+// Predecessors returns the cluster's predecessors, oldest first.
+func (s *State) Predecessors() []Predecessor { return s.predecessors }
 
-// appendReplaced appends the list of predecessors. It appends nothing for an empty list, so a
+// appendPredecessors appends the list of predecessors. It appends nothing for an empty list, so a
 // cluster that was never restored keeps the encoding of the first release.
-func appendReplaced(b []byte, list []Replaced) []byte {
-	return canon.AppendLater(b, list, func(x *Replaced, b []byte) []byte {
+func appendPredecessors(b []byte, list []Predecessor) []byte {
+	return canon.AppendLater(b, list, func(x *Predecessor, b []byte) []byte {
 		b = append(b, x.Cluster[:]...)
 		b = canon.AppendUint(b, x.Index)
 		return canon.AppendUint(b, x.Term)
 	})
 }
 
-func decodeReplaced(r *canon.Reader) []Replaced {
-	return canon.ReadLater(r, func(r *canon.Reader) (x Replaced) {
+func decodePredecessors(r *canon.Reader) []Predecessor {
+	return canon.ReadLater(r, func(r *canon.Reader) (x Predecessor) {
 		copy(x.Cluster[:], r.Fixed(len(x.Cluster)))
 		x.Index, x.Term = r.Uint(), r.Uint()
 		return x
@@ -79,6 +79,6 @@ func decodeReplaced(r *canon.Reader) []Replaced {
 // predecessor's nodes and clients accept a restored or recovered cluster as the replacement only
 // after that cluster is established.
 func (s *State) Established() bool {
-	n := len(s.replaced)
-	return s.initialized && (n == 0 || s.index > s.replaced[n-1].Index)
+	n := len(s.predecessors)
+	return s.initialized && (n == 0 || s.index > s.predecessors[n-1].Index)
 }

@@ -24,8 +24,8 @@ func TestReadContentsSummarizesSnapshotAndDetectsCorruption(t *testing.T) {
 	c := contents(t, s)
 	require.Equal(t, s.Digest(), c.Digest)
 	require.Equal(t, []uint64{uint64(s.Keys()), 1, 1, 0, 1}, []uint64{c.Keys, c.Clients, c.Messages, c.Requests, c.DeadLetters})
-	require.Equal(t, []any{s.Index(), s.Term(), s.Time(), s.Revision(), s.ClusterName(), s.Incarnation()},
-		[]any{c.Index, c.Term, c.Time, c.Revision, c.ClusterName, c.Incarnation})
+	require.Equal(t, []any{s.Index(), s.Term(), s.Time(), s.Revision(), s.ClusterName(), s.ClusterID()},
+		[]any{c.Index, c.Term, c.Time, c.Revision, c.ClusterName, c.ClusterID})
 	snapshot := snapshotOf(t, s)
 	for i := range snapshot {
 		corrupt := bytes.Clone(snapshot)
@@ -43,13 +43,13 @@ func TestRestoreKeepsDataAndResetsClusterIdentity(t *testing.T) {
 	w.request(3, a, 1, 1, opCommand(increment("n", 1)))
 	before, time := contents(t, w.s), w.s.Time()
 	revision := w.s.Revision()
-	w.s.Restore("other", Incarnation{9})
+	w.s.Restore("other", ID{9})
 	w.s = restored(t, snapshotOf(t, w.s))
 
 	after := contents(t, w.s)
 	require.Equal(t, before.DataDigest, after.DataDigest)
 	require.NotEqual(t, before.Digest, after.Digest)
-	require.Equal(t, []any{"other", Incarnation{9}, time}, []any{w.s.ClusterName(), w.s.Incarnation(), w.s.Time()})
+	require.Equal(t, []any{"other", ID{9}, time}, []any{w.s.ClusterName(), w.s.ClusterID(), w.s.Time()})
 	require.GreaterOrEqual(t, w.s.Level(), uint64(jumpLevel), "older versions must not load a restored state")
 	_, known := w.s.Node("n1")
 	require.False(t, known, "node records must be dropped so that an ID can be reused with a new directory")
@@ -73,7 +73,7 @@ func TestRestoredClusterReportsOnlyKnownOutcomes(t *testing.T) {
 	first := w.request(1, a, 2, 2, opCommand(increment("n", 1)))
 	w.apply(&Entry{Items: []Item{{Kind: ItemClose, Close: Close{Client: expired, Verifier: verifierOf(2), First: 1, Unresolved: true}}}})
 	for id := range byte(2) { // a client may miss more than one restore
-		w.s.Restore("test", Incarnation{9, id})
+		w.s.Restore("test", ID{9, id})
 		w.s = restored(t, snapshotOf(t, w.s))
 		for _, c := range []struct {
 			verifier, client, seq uint64
@@ -99,21 +99,21 @@ func TestRestoredClusterReportsOnlyKnownOutcomes(t *testing.T) {
 // different name has no predecessors.
 func TestRestoreRecordsPredecessorsUnlessRenamed(t *testing.T) {
 	s := stateWithAllRecordKinds(t)
-	name, first := s.ClusterName(), s.Incarnation()
-	last := Replaced{first, s.Index(), s.Term()}
-	replaces := func(s *State, id Incarnation) bool { _, ok := s.Replaces(id); return ok }
+	name, first := s.ClusterName(), s.ClusterID()
+	last := Predecessor{first, s.Index(), s.Term()}
+	replaces := func(s *State, id ID) bool { _, ok := s.Replaces(id); return ok }
 	require.False(t, replaces(s, first))
-	s.Restore(name, Incarnation{1})
+	s.Restore(name, ID{1})
 	other := s.Copy()
-	s.Restore(name, Incarnation{2})
-	other.Restore("copy", Incarnation{3})
+	s.Restore(name, ID{2})
+	other.Restore("copy", ID{3})
 	s, other = restored(t, snapshotOf(t, s)), restored(t, snapshotOf(t, other))
 	got, ok := s.Replaces(first)
 	require.Equal(t, []any{last, true}, []any{got, ok})
-	require.True(t, replaces(s, Incarnation{1}))
-	require.False(t, replaces(s, Incarnation{2}) || replaces(s, Incarnation{3}))
-	require.False(t, replaces(other, first) || replaces(other, Incarnation{1}))
+	require.True(t, replaces(s, ID{1}))
+	require.False(t, replaces(s, ID{2}) || replaces(s, ID{3}))
+	require.False(t, replaces(other, first) || replaces(other, ID{1}))
 	r := canon.NewReader([]byte{0})
-	decodeReplaced(r)
+	decodePredecessors(r)
 	require.ErrorIs(t, r.Err(), canon.ErrNotCanonical, "an empty list must be omitted")
 }

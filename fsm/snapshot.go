@@ -224,7 +224,7 @@ func (s *State) loadHead(b []byte) error {
 	genesis := decodeGenesis(r)
 	s.adoptGenesis(&genesis)
 	s.levelChanges = decodeLevelChanges(r)
-	s.replaced = decodeReplaced(r)
+	s.predecessors = decodePredecessors(r)
 	s.applyExpiryRules()
 	return r.Done()
 }

@@ -11,7 +11,7 @@ import (
 // Contents summarizes a snapshot.
 type Contents struct {
 	ClusterName string
-	Incarnation Incarnation
+	ClusterID   ID
 	// Index and Term identify the last entry in the snapshot.
 	Index, Term uint64
 	// Time is the cluster time, and Wall is the highest wall time of any leader. Both are in
@@ -42,7 +42,7 @@ func ReadContents(r io.Reader) (*Contents, error) {
 		return nil, err
 	}
 	contents.ClusterName = head.clusterName
-	contents.Incarnation = head.incarnation
+	contents.ClusterID = head.clusterID
 	contents.Index, contents.Term = head.index, head.term
 	contents.Time = head.time
 	contents.Wall = head.wall

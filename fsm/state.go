@@ -26,8 +26,8 @@ type State struct {
 	initialized  bool // genesis has been applied
 	jumpPending  bool // see JumpPending; implies initialized
 	clusterName  string
-	incarnation  Incarnation
-	replaced     []Replaced    // predecessor clusters, oldest first
+	clusterID    ID
+	predecessors []Predecessor // predecessor clusters, oldest first
 	levelChanges []LevelChange // feature level history, in strictly increasing order of level
 
 	// The data that commands read and change.
@@ -97,8 +97,8 @@ func (s *State) Born() bool { return s.initialized }
 // ClusterName returns the name that the cluster was initialized with.
 func (s *State) ClusterName() string { return s.clusterName }
 
-// Incarnation returns the cluster's ID.
-func (s *State) Incarnation() Incarnation { return s.incarnation }
+// ClusterID returns the cluster's ID.
+func (s *State) ClusterID() ID { return s.clusterID }
 
 // Settings returns the settings.
 func (s *State) Settings() Settings { return s.settings }
@@ -182,8 +182,8 @@ func (s *State) appendHead(b []byte) []byte {
 		b = canon.AppendUint(b, n)
 	}
 	b = s.appendPhase(b)
-	genesis := Genesis{s.clusterName, s.incarnation, s.settings}
+	genesis := Genesis{s.clusterName, s.clusterID, s.settings}
 	b = genesis.append(b)
 	b = appendLevelChanges(b, s.levelChanges)
-	return appendReplaced(b, s.replaced)
+	return appendPredecessors(b, s.predecessors)
 }

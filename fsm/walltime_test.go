@@ -32,7 +32,7 @@ func TestWallTimesSurviveOutagesAndRestores(t *testing.T) {
 	w.real += 30 * second // the next leader resumes at the same cluster time
 	process("after the outage")
 	w.reload()
-	w.s.Restore("other", Incarnation{1})
+	w.s.Restore("other", ID{1})
 	w.real += day
 	process("after the restore")
 	w.reload()

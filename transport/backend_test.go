@@ -44,15 +44,15 @@ func (w backendCall) ok(size int) {
 // fakeBackend passes each request to the test. It accepts a hello only if the hello is for the
 // backend's own cluster.
 type fakeBackend struct {
-	incarnation []byte
-	do          func(backendCall)
+	clusterID []byte
+	do        func(backendCall)
 
 	mu    sync.Mutex
 	calls []backendCall
 }
 
 func newFakeBackend() *fakeBackend {
-	b := &fakeBackend{incarnation: []byte("0123456789abcdef")}
+	b := &fakeBackend{clusterID: []byte("0123456789abcdef")}
 	b.do = b.record
 	return b
 }
@@ -77,8 +77,8 @@ func (b *fakeBackend) waitFor(t *testing.T, n int) []backendCall {
 }
 
 func (b *fakeBackend) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
-	w := &kvoncev1.Welcome{Code: kvoncev1.Code_OK, Incarnation: b.incarnation, NodeId: "n1"}
-	if len(h.GetIncarnation()) > 0 && string(h.GetIncarnation()) != string(b.incarnation) {
+	w := &kvoncev1.Welcome{Code: kvoncev1.Code_OK, Incarnation: b.clusterID, NodeId: "n1"}
+	if len(h.GetIncarnation()) > 0 && string(h.GetIncarnation()) != string(b.clusterID) {
 		w.Code = kvoncev1.Code_WRONG_CLUSTER
 	}
 	return w

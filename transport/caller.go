@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	secretBytes      = 16
-	incarnationBytes = 16
+	secretBytes    = 16
+	clusterIDBytes = 16
 )
 
 // Caller identifies the sender of a request.
@@ -51,8 +51,8 @@ func (s *Server) greet(ctx context.Context, h *kvoncev1.Hello) (Caller, *kvoncev
 }
 
 func checkHello(h *kvoncev1.Hello) error {
-	if n := len(h.GetIncarnation()); n != 0 && n != incarnationBytes {
-		return fmt.Errorf("hello: incarnation has %d bytes, want 0 or %d", n, incarnationBytes)
+	if n := len(h.GetIncarnation()); n != 0 && n != clusterIDBytes {
+		return fmt.Errorf("hello: incarnation has %d bytes, want 0 or %d", n, clusterIDBytes)
 	}
 	want := 0
 	if h.GetClientId() != 0 {

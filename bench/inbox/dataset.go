@@ -57,7 +57,7 @@ func (d dataset) emptyState() (*fsm.State, error) {
 	settings := fsm.DefaultSettings()
 	settings[fsm.InboxRecords] = min(max(2*uint64(d.records), 20_000_000), fsm.InboxRecords.MaxAt(1))
 	settings[fsm.InboxBytes] = fsm.InboxBytes.MaxAt(1)
-	genesis := fsm.Genesis{ClusterName: "kvonce", Incarnation: fsm.Incarnation{1}, Settings: settings}
+	genesis := fsm.Genesis{ClusterName: "kvonce", ClusterID: fsm.ID{1}, Settings: settings}
 	declarations := fsm.Entry{NewLevel: cmp.Or(d.level, fsm.FeatureLevel)}
 	for i := range consumers {
 		call := inbox.Call{Kind: inbox.SetConsumer, Declared: true}

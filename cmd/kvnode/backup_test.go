@@ -41,11 +41,11 @@ type storedCluster struct {
 	peers    string
 }
 
-func storeCluster(t *testing.T, location string, id fsm.Incarnation, recipients ...age.Recipient) *storedCluster {
+func storeCluster(t *testing.T, location string, id fsm.ID, recipients ...age.Recipient) *storedCluster {
 	store, err := objectstore.Open(location)
 	require.NoError(t, err)
 	c := &storedCluster{t, location, history.New(store, id, recipients), fsm.New(), "n1=" + freeport.Address(freeport.Block(t)+1)}
-	c.apply(fsm.Item{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", Incarnation: id, Settings: fsm.DefaultSettings()}})
+	c.apply(fsm.Item{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", ClusterID: id, Settings: fsm.DefaultSettings()}})
 	c.addBase()
 	return c
 }
@@ -99,7 +99,7 @@ var newClusterLine = regexp.MustCompile(`(?m)^cluster  (\w+) `)
 func TestRestoreSelectsAPointAndACluster(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa})
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa})
 	c.addSegment()
 	c.addSegment()
 	for _, point := range []string{"--to-index=4", "--to-revision=3", "--to-time=2027-01-15 05:00:04.9 -0300"} {
@@ -113,7 +113,7 @@ func TestRestoreSelectsAPointAndACluster(t *testing.T) {
 	latest := c.restore()
 	require.Contains(t, latest, "  --from-cluster aa000000000000000000000000000000 --to-index 5\n")
 	c.addBase()
-	storeCluster(t, c.location, fsm.Incarnation{0xbb})
+	storeCluster(t, c.location, fsm.ID{0xbb})
 	c.requireRejected(2, "holds 2 clusters; choose one with --from-cluster ID:\ncluster aa00")
 	c.requireRejected(1, "holds no backup of cluster cc", "--from-cluster=cc")
 	require.Equal(t, latest[:strings.Index(latest, "keys")], c.restore("--from-cluster=AA", "--to-revision=4")[:strings.Index(latest, "keys")],
@@ -123,7 +123,7 @@ func TestRestoreSelectsAPointAndACluster(t *testing.T) {
 func TestRestorePausesConsumersIfTheBackupLacksItsLastSegments(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa})
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa})
 	c.addSegment()
 	for _, segment := range []string{c.addSegment(), c.addSegment()} {
 		require.NoError(t, os.Remove(segment))
@@ -136,9 +136,9 @@ func TestRestorePausesConsumersIfTheBackupLacksItsLastSegments(t *testing.T) {
 func TestSecondRestoreOfAPointNeedsANewToken(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa})
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa})
 	c.addSegment()
-	var id fsm.Incarnation
+	var id fsm.ID
 	_, err := hex.Decode(id[:], []byte(newClusterLine.FindStringSubmatch(c.restore())[1]))
 	require.NoError(t, err)
 
@@ -160,7 +160,7 @@ func TestSecondRestoreOfAPointNeedsANewToken(t *testing.T) {
 func TestDamagedBackupIsListedVerifiedAndRestoredUpToTheHole(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	c, temp := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa}), t.TempDir()
+	c, temp := storeCluster(t, t.TempDir(), fsm.ID{0xaa}), t.TempDir()
 	c.addSegment()
 	digest, missing := c.state.Digest(), c.addSegment()
 	c.addSegment()
@@ -205,7 +205,7 @@ func TestRestoreExplainsAWrongKeyOrLocation(t *testing.T) {
 	dir := t.TempDir()
 	right, wrong := filepath.Join(dir, "right.key"), filepath.Join(dir, "wrong.key")
 	writeIdentity(t, wrong)
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa}, writeIdentity(t, right))
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa}, writeIdentity(t, right))
 	c.requireRejected(1, "pass the file with its private key as --identity")
 	c.requireRejected(1, "is encrypted for another key", "--identity", wrong)
 	c.requireRejected(2, "is not an age identity file", "--identity", "main.go")
@@ -227,7 +227,7 @@ func TestRestoreOfAnEncryptedBackupAsksForARecipient(t *testing.T) {
 	t.Parallel()
 	key := filepath.Join(t.TempDir(), "backup.key")
 	recipient := writeIdentity(t, key)
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa}, recipient)
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa}, recipient)
 	out := c.restore("--identity", key)
 	assert.Contains(t, out, "--backup-recipient")
 	assert.Contains(t, out, ", must be the same on all nodes")
@@ -239,7 +239,7 @@ func TestRestoreOfAnEncryptedBackupAsksForARecipient(t *testing.T) {
 	}
 	assert.Contains(t, warnings(c), "warning: this backup is encrypted")
 	assert.Empty(t, warnings(c, fmt.Sprint("--backup-recipient=", recipient)))
-	assert.Empty(t, warnings(storeCluster(t, t.TempDir(), fsm.Incarnation{0xbb})))
+	assert.Empty(t, warnings(storeCluster(t, t.TempDir(), fsm.ID{0xbb})))
 }
 
 func TestRestoreFromAFailingStoreLeavesNoDirectory(t *testing.T) {

@@ -58,7 +58,7 @@ func TestStoreTestNeedsAccessToTheClustersDirectory(t *testing.T) {
 	h := newUnprivilegedHost(t)
 	store := filepath.Join(h.dir, "store")
 	clusterDir := func(id byte) string {
-		return filepath.Join(store, storeCluster(t, store, fsm.Incarnation{id}).history.Prefix())
+		return filepath.Join(store, storeCluster(t, store, fsm.ID{id}).history.Prefix())
 	}
 	own := clusterDir(0xaa)
 	manifests, err := filepath.Glob(own + "/base/*.manifest")

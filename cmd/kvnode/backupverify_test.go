@@ -22,7 +22,7 @@ import (
 func (c *storedCluster) reopen(recipients ...age.Recipient) {
 	store, err := objectstore.Open(c.location)
 	require.NoError(c.t, err)
-	c.history = history.New(store, c.state.Incarnation(), recipients)
+	c.history = history.New(store, c.state.ClusterID(), recipients)
 }
 
 func (c *storedCluster) requireVerifies(code int, message string, flags ...string) {
@@ -33,7 +33,7 @@ func (c *storedCluster) requireVerifies(code int, message string, flags ...strin
 }
 
 func TestPartlyPlaintextBackupIsNotCalledEncrypted(t *testing.T) {
-	c, key := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa}), filepath.Join(t.TempDir(), "key")
+	c, key := storeCluster(t, t.TempDir(), fsm.ID{0xaa}), filepath.Join(t.TempDir(), "key")
 	c.reopen(writeIdentity(t, key))
 	c.addSegment()
 	require.False(t, listClusters(t, nil, c.location)[0].Encrypted)
@@ -44,7 +44,7 @@ func TestVerifyWithMaxAge(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	old, current := filepath.Join(t.TempDir(), "old"), filepath.Join(t.TempDir(), "current")
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa}, writeIdentity(t, old))
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa}, writeIdentity(t, old))
 	c.addSegment()
 	c.reopen(writeIdentity(t, current))
 	c.addSegment()
@@ -62,7 +62,7 @@ func TestVerifyWithMaxAge(t *testing.T) {
 	c.addBase()
 	c.requireVerifies(3, "the latest point restores", daily...)
 
-	storeCluster(t, c.location, fsm.Incarnation{0xbb})
+	storeCluster(t, c.location, fsm.ID{0xbb})
 	c.requireVerifies(2, "choose one with --from-cluster", daily...)
 	c.requireVerifies(0, "the newest base is not encrypted", append(daily, "--from-cluster=bb")...)
 }
@@ -71,7 +71,7 @@ func TestVerifyWithMaxAge(t *testing.T) {
 func requireJobVerifies(t *testing.T, args, env []string, keyFile, tempDir string) {
 	key := filepath.Join(t.TempDir(), "key")
 	recipient := writeIdentity(t, key)
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa}, recipient)
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa}, recipient)
 	local := strings.NewReplacer("${KVNODE_BACKUP_TO}", c.location, "$(KVNODE_BACKUP_TO)", c.location,
 		keyFile, key, tempDir, t.TempDir())
 	args = mapped(args, local.Replace)

@@ -22,7 +22,7 @@ import (
 func (m *Main) testExistingBackup(ctx context.Context, store objectstore.Store, c *node.Config) error {
 	if own, err := datadir.ClusterOf(c.DataDir); err != nil {
 		return err
-	} else if own != (fsm.Incarnation{}) {
+	} else if own != (fsm.ID{}) {
 		return testClusterDirectory(ctx, store, own)
 	}
 	// The node has no cluster yet, and other users' clusters may share the location.
@@ -52,7 +52,7 @@ func (m *Main) testExistingBackup(ctx context.Context, store objectstore.Store, 
 	return nil
 }
 
-func testClusterDirectory(ctx context.Context, store objectstore.Store, id fsm.Incarnation) error {
+func testClusterDirectory(ctx context.Context, store objectstore.Store, id fsm.ID) error {
 	h := history.New(store, id, nil)
 	_, err := replay.DescribeCluster(ctx, h)
 	if err == nil {

@@ -73,7 +73,7 @@ func (f *founders) stop(p *program) {
 
 func TestFounderWaitsIfTheBackupHoldsItsCluster(t *testing.T) {
 	f := newFounders(t, 1)
-	storeCluster(t, f.location, fsm.Incarnation{0xaa})
+	storeCluster(t, f.location, fsm.ID{0xaa})
 	p := f.start(1)
 	f.await(1, false, "founding_blocked")
 	p.awaitOutput("would forget its message keys")
@@ -98,7 +98,7 @@ func TestFounderWaitsIfTheBackupHoldsItsCluster(t *testing.T) {
 
 func TestHungStoreOnlyDelaysFounding(t *testing.T) {
 	f := newFounders(t, 1)
-	storeCluster(t, f.location, fsm.Incarnation{0xaa})
+	storeCluster(t, f.location, fsm.ID{0xaa})
 	manifests, err := filepath.Glob(filepath.Join(f.location, "*", "base", "*.manifest"))
 	require.NoError(t, err)
 	content, err := os.ReadFile(manifests[0])
@@ -125,8 +125,8 @@ func TestHungStoreOnlyDelaysFounding(t *testing.T) {
 func TestLateFounderIgnoresItsOwnClustersBackup(t *testing.T) {
 	f := newFounders(t, 3)
 	// Another location holds n3 back, so that it is counted as a founder but starts last.
-	late := f.start(3, "--backup-to", storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa}).location)
-	second := f.start(2, "--backup-to", storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa}).location)
+	late := f.start(3, "--backup-to", storeCluster(t, t.TempDir(), fsm.ID{0xaa}).location)
+	second := f.start(2, "--backup-to", storeCluster(t, t.TempDir(), fsm.ID{0xaa}).location)
 	f.await(2, false, "founding_blocked")
 	f.await(3, false, "founding_blocked")
 	f.start(1).awaitOutput("cluster configuration written")

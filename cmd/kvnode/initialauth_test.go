@@ -116,7 +116,7 @@ func TestEmptyClusterAtLevel1IgnoresInitialAuth(t *testing.T) {
 
 func TestRestoredClusterIgnoresInitialAuth(t *testing.T) {
 	f := newFounders(t, 1)
-	storeCluster(t, f.location, fsm.Incarnation{0xaa})
+	storeCluster(t, f.location, fsm.ID{0xaa})
 	code, _, errs := runMain(nil, "restore", f.location, "--id=n1", "--cluster-name=shop",
 		"--data-dir", filepath.Join(f.dir, "1"), "--initial-cluster=n1="+freeport.Address(f.base+101))
 	require.Zero(t, code, errs)

@@ -97,7 +97,7 @@ func (m *Main) describe(s *datadir.Survivor) {
 		members = append(members, fmt.Sprintf("%s=%s", p.ID, replica.AddressOf(p)))
 	}
 	m.out.Printf("node        %s of cluster %x (%s)\nlast entry  term %d, index %d, %s\nmembers     %s\nkeys        %d\n",
-		s.ID, s.State.Incarnation(), s.State.ClusterName(), s.Term, s.Index, time.UnixMilli(int64(s.State.Wall())).UTC().Format(time.DateTime+" UTC"),
+		s.ID, s.State.ClusterID(), s.State.ClusterName(), s.Term, s.Index, time.UnixMilli(int64(s.State.Wall())).UTC().Format(time.DateTime+" UTC"),
 		strings.Join(members, ","), s.State.Keys())
 }
 

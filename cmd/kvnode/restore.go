@@ -183,7 +183,7 @@ func (m *Main) printRestoreSummary(s *node.Restored, o *restoreOptions, configFi
 	// Ignore errors here, because the node reports them when it starts.
 	_ = parse(start.flags(), []string{"--config=" + configFile}, m.Env)
 	m.out.Printf("cluster  %x (%s)\ndigest   %016x, must be the same on all nodes\nkeys     %d\nmessages %d, including HTTP idempotency keys\n",
-		s.Incarnation(), s.ClusterName(), s.Digest(), s.Keys(), s.Inbox().Stats().Records)
+		s.ClusterID(), s.ClusterName(), s.Digest(), s.Keys(), s.Inbox().Stats().Records)
 	m.reportForgotten(cmp.Or(o.pointTime, time.UnixMilli(int64(s.EntryWall()))))
 	if o.samePoint != "" {
 		m.out.Printf("To restore this point on the other hosts, use\n  %s\n", o.samePoint)

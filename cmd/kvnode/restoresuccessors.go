@@ -30,7 +30,7 @@ func (s *successorSearch) search(ctx context.Context, r *replay.Reader) error {
 	found, err := r.Relatives(ctx, s.source)
 	for _, c := range found {
 		known := slices.ContainsFunc(s.relatives, func(other replay.Relative) bool { return other.Cluster == c.Cluster })
-		if !known && c.Cluster != fmt.Sprintf("%x", s.restored.Incarnation()) {
+		if !known && c.Cluster != fmt.Sprintf("%x", s.restored.ClusterID()) {
 			s.relatives = append(s.relatives, c)
 		}
 	}
@@ -53,7 +53,7 @@ func (m *Main) checkSuccessors(ctx context.Context, r *pointRestore, restored *f
 		return fmt.Errorf("this point was already restored with these flags, and cluster %[1]x has written a backup since. "+
 			"To keep its writes, restore its backup with --from-cluster %[1]x, without the earlier --to-index. To replace "+
 			"one of its members, use --join. To forget its writes and message keys, restore every node with "+
-			"--pause-consumers and a new --cluster-token", restored.Incarnation())
+			"--pause-consumers and a new --cluster-token", restored.ClusterID())
 	}
 	slices.SortFunc(s.relatives, func(a, b replay.Relative) int { return b.End.Compare(a.End) })
 	for _, c := range s.relatives {

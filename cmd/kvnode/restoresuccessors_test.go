@@ -19,7 +19,7 @@ import (
 func (c *storedCluster) restoredAs(id byte, location string) *storedCluster {
 	next := *c
 	next.state, next.location = c.state.Copy(), location
-	next.state.Restore("shop", fsm.Incarnation{id})
+	next.state.Restore("shop", fsm.ID{id})
 	next.reopen()
 	next.addBase()
 	next.addSegment()
@@ -29,7 +29,7 @@ func (c *storedCluster) restoredAs(id byte, location string) *storedCluster {
 func TestLeavingOutASuccessorNeedsAPause(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa})
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa})
 	c.addSegment()
 	elsewhere := c.restoredAs(0xee, t.TempDir())
 	c.requireRejected(2, "--from-cluster ee00", "--backup-to", elsewhere.location)
@@ -50,7 +50,7 @@ func TestLeavingOutASuccessorNeedsAPause(t *testing.T) {
 func TestCloneDoesNotReplaceAClusterThatOutlivedIt(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa})
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa})
 	c.restoredAs(0xbb, c.location)
 	c.addSegment()
 	c.addSegment()
@@ -74,7 +74,7 @@ func (c *storedCluster) addKeys(keys ...string) {
 func TestRestoreAsksWhichHistory(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa})
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa})
 	staging := *c
 	staging.state = c.state.Copy()
 	c.addKeys("order1")
@@ -100,7 +100,7 @@ func TestRestoreAsksWhichHistory(t *testing.T) {
 func TestVerifyNamesTheSuccessorOfAReplacedCluster(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	c := storeCluster(t, t.TempDir(), fsm.Incarnation{0xaa})
+	c := storeCluster(t, t.TempDir(), fsm.ID{0xaa})
 	c.restoredAs(0xbb, c.location)
 	warnings := func(flags ...string) string {
 		code, _, errs := runMain(nil, append([]string{"backup", "verify", c.location}, flags...)...)

@@ -74,7 +74,7 @@ func WriteParted(w io.Writer, s *fsm.State, node, version string, now time.Time)
 }
 
 func write(w io.Writer, format int, snapshot func(io.Writer) error, s *fsm.State, node, version string, now time.Time) error {
-	cluster := s.Incarnation()
+	cluster := s.ClusterID()
 	h := Header{ClusterName: s.ClusterName(), Cluster: hex.EncodeToString(cluster[:]), Node: node, Version: version, Time: now.UTC().Truncate(time.Second),
 		Index: s.Index(), FeatureLevel: s.Level()}
 	text, err := json.Marshal(h)

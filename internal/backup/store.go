@@ -18,7 +18,7 @@ import (
 // Store is a directory of one cluster's scheduled backups. It ignores all other files.
 type Store struct {
 	Dir     string
-	Cluster fsm.Incarnation
+	Cluster fsm.ID
 	// Keep is how many backups to retain, at least 1.
 	Keep int
 }

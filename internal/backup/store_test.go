@@ -14,7 +14,7 @@ import (
 )
 
 func TestStoreKeepsNewestBackups(t *testing.T) {
-	s := &Store{Dir: filepath.Join(t.TempDir(), "backups"), Cluster: fsm.Incarnation{0xab}, Keep: 2}
+	s := &Store{Dir: filepath.Join(t.TempDir(), "backups"), Cluster: fsm.ID{0xab}, Keep: 2}
 	names := func() (list []string) {
 		entries, err := os.ReadDir(s.Dir)
 		require.NoError(t, err)

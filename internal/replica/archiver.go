@@ -72,7 +72,7 @@ func (m *machine) useArchive(s Stores, threshold uint64) {
 
 // ArchiveState returns the properties of state s that the archive needs.
 func ArchiveState(s *fsm.State) archive.State {
-	return archive.State{Cluster: s.Incarnation(), Index: s.Index(), Extent: s.Inbox().Extent()}
+	return archive.State{Cluster: s.ClusterID(), Index: s.Index(), Extent: s.Inbox().Extent()}
 }
 
 func signal(c chan<- struct{}) {
@@ -169,7 +169,7 @@ func (a *archiver) archiveBacklog(ctx context.Context) error {
 	if !a.isDue(view) {
 		return a.flushIfFull()
 	}
-	cluster, bound, rest := view.Incarnation(), view.Inbox().Extent().Bound(), view.Archivable()
+	cluster, bound, rest := view.ClusterID(), view.Inbox().Extent().Bound(), view.Archivable()
 	total := len(rest)
 	done := progress.NewCounter(func(n uint64) { a.machine.log.Info("archiving finished messages", "done", n, "total", total) })
 	for len(rest) > 0 && ctx.Err() == nil {
@@ -207,7 +207,7 @@ func (a *archiver) startTail(restores uint64) {
 	if m.failed.Load() || m.restores.Load() != restores || records > handoverRecords || bytes > handoverBytes {
 		return
 	}
-	cluster := m.state.Incarnation()
+	cluster := m.state.ClusterID()
 	m.state.StartTail(func(from uint64, batch []*inbox.Record) bool { return a.store.Append(cluster, from, batch) })
 	m.publish()
 }

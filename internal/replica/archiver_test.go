@@ -47,7 +47,7 @@ func newArchivingMachine(t *testing.T) *archivingMachine {
 	t.Cleanup(func() { require.NoError(t, m.stores.Archive.Close()) })
 	settings := fsm.DefaultSettings()
 	settings[fsm.InboxRetention] = 1000
-	m.apply(&fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{Incarnation: fsm.Incarnation{1}, Settings: settings}}}})
+	m.apply(&fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterID: fsm.ID{1}, Settings: settings}}}})
 	m.apply(&fsm.Entry{NewLevel: fsm.FeatureLevel})
 	return m
 }
@@ -373,7 +373,7 @@ func TestEvictionGainsOnEntriesThatAreAppliedInBetween(t *testing.T) {
 		return unarchived
 	}
 	e := eviction{unarchived: finish(6 * sliceRecords), rest: m.View().Archivable()}
-	require.NoError(t, m.archiver.store.Buffer(m.View().Incarnation(), 0, e.rest, archive.BatchRecords))
+	require.NoError(t, m.archiver.store.Buffer(m.View().ClusterID(), 0, e.rest, archive.BatchRecords))
 	require.True(t, m.archiver.markSlice(&e))
 	require.EqualValues(t, 5*sliceRecords, e.unarchived, "an idle node evicts one slice")
 	finish(3 * sliceRecords / 2)

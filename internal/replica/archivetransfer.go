@@ -36,7 +36,7 @@ var (
 func peekSnapshot(content io.Reader) (archive.State, io.Reader, error) {
 	var start bytes.Buffer
 	info, err := fsm.ReadExtent(io.TeeReader(content, &start))
-	return archive.State{Cluster: info.Incarnation, Index: info.Index, Extent: info.Extent}, io.MultiReader(&start, content), err
+	return archive.State{Cluster: info.ClusterID, Index: info.Index, Extent: info.Extent}, io.MultiReader(&start, content), err
 }
 
 // archiveSender is a transport that sends a snapshot's archived messages to a follower before it

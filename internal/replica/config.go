@@ -65,7 +65,7 @@ type Peers interface {
 	Records() []fsm.Node
 	// Cluster returns the cluster incarnation that is recorded in the data directory, or zero. It
 	// can be called before the state is loaded.
-	Cluster() fsm.Incarnation
+	Cluster() fsm.ID
 	// InitialAuth reports whether a new cluster starts with authentication enabled.
 	InitialAuth() bool
 	// Verify returns an error if the node at the address cannot be the member with that id.

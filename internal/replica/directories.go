@@ -23,28 +23,28 @@ type Directories struct {
 	Changed func()
 
 	mu       sync.Mutex
-	founders map[string]fsm.Incarnation
+	founders map[string]fsm.ID
 	recorded map[string]pin
 	newest   uint64 // no pin has a higher index
 }
 
 type pin struct {
-	directory fsm.Incarnation
+	directory fsm.ID
 	index     uint64 // log index of the record; 0 if it came from a snapshot
 }
 
 // AddFounder pins the directory ID of a member of the cluster's first configuration.
-func (d *Directories) AddFounder(id string, directory fsm.Incarnation) {
+func (d *Directories) AddFounder(id string, directory fsm.ID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.founders == nil {
-		d.founders = map[string]fsm.Incarnation{}
+		d.founders = map[string]fsm.ID{}
 	}
 	d.founders[id] = directory
 }
 
 // Of returns the directory id to which a node id is pinned.
-func (d *Directories) Of(id string) (fsm.Incarnation, bool) {
+func (d *Directories) Of(id string) (fsm.ID, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if directory, ok := d.founders[id]; ok {
@@ -76,7 +76,7 @@ func (d *Directories) restored(s *fsm.State) {
 	}
 	maps.DeleteFunc(d.recorded, func(_ string, p pin) bool { return p.index <= s.Index() })
 	s.EachNode(func(n *fsm.Node) bool {
-		d.recorded[n.ID] = pin{directory: n.Folder}
+		d.recorded[n.ID] = pin{directory: n.DirectoryID}
 		return true
 	})
 	d.mu.Unlock()
@@ -96,7 +96,7 @@ func (d *Directories) stored(entry *raft.Log) {
 	}
 	for _, n := range records {
 		if _, pinned := d.recorded[n.ID]; !pinned {
-			d.recorded[n.ID], d.newest = pin{n.Folder, entry.Index}, entry.Index
+			d.recorded[n.ID], d.newest = pin{n.DirectoryID, entry.Index}, entry.Index
 		}
 	}
 	d.mu.Unlock()
@@ -146,7 +146,7 @@ func (r *Replica) recordFounders(ctx context.Context) error {
 		if _, recorded := r.View().Node(id); recorded || !pinned {
 			continue
 		}
-		r.lead.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemNode, Node: fsm.Node{ID: id, Folder: directory}})
+		r.lead.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemNode, Node: fsm.Node{ID: id, DirectoryID: directory}})
 		if _, recorded := r.View().Node(id); !recorded {
 			return fmt.Errorf("the data directory id of %s is not committed yet; try again", id)
 		}

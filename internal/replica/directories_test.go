@@ -12,7 +12,7 @@ import (
 func TestDirectoryPinsFollowLogAndSnapshots(t *testing.T) {
 	record := func(index uint64, id string, directory byte) *raft.Log {
 		genesis := fsm.Item{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{Settings: fsm.DefaultSettings()}}
-		node := fsm.Item{Kind: fsm.ItemNode, Node: fsm.Node{ID: id, Folder: fsm.Incarnation{directory}}}
+		node := fsm.Item{Kind: fsm.ItemNode, Node: fsm.Node{ID: id, DirectoryID: fsm.ID{directory}}}
 		return &raft.Log{Index: index, Data: (&fsm.Entry{Items: []fsm.Item{genesis, node}}).Encode(nil)}
 	}
 	d := &Directories{}

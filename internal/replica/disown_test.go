@@ -17,7 +17,7 @@ import (
 // caller, and x0 never responds.
 type excludingLeader struct {
 	replica.Remotes
-	cluster fsm.Incarnation
+	cluster fsm.ID
 }
 
 func (s excludingLeader) Status(ctx context.Context, address string) (*kvoncev1.StatusResponse, error) {
@@ -35,12 +35,12 @@ func (s excludingLeader) Status(ctx context.Context, address string) (*kvoncev1.
 func TestRemovalIsAcceptedOnlyFromOwnCluster(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
-		own, other := fsm.Incarnation{1}, fsm.Incarnation{2}
-		removed := func(local, remote fsm.Incarnation) bool {
+		own, other := fsm.ID{1}, fsm.ID{2}
+		removed := func(local, remote fsm.ID) bool {
 			return l.Disowned(t.Context(), local, excludingLeader{cluster: remote})
 		}
 		require.True(t, removed(own, own))
 		require.False(t, removed(own, other))
-		require.False(t, removed(fsm.Incarnation{}, other), "a node that does not know its cluster trusts no leader")
+		require.False(t, removed(fsm.ID{}, other), "a node that does not know its cluster trusts no leader")
 	})
 }

@@ -69,7 +69,7 @@ func (r *Replica) BestVoter(ctx context.Context) (id string, ok bool) {
 
 // Disowned reports whether a node of the given cluster would consider itself removed, based on the
 // responses of its peers, x0 and x1.
-func (r *Replica) Disowned(ctx context.Context, cluster fsm.Incarnation, others Remotes) bool {
+func (r *Replica) Disowned(ctx context.Context, cluster fsm.ID, others Remotes) bool {
 	k := &Replica{config: r.config, raft: r.raft, machine: r.machine}
 	k.config.Peers, k.config.Remotes = twoPeers{r.config.Peers, cluster}, others
 	return k.leaderConfirmsRemoval(ctx)
@@ -89,10 +89,10 @@ func (r *Replica) Applied(took time.Duration) { r.machine.replay.applied(took) }
 
 type twoPeers struct {
 	Peers
-	cluster fsm.Incarnation
+	cluster fsm.ID
 }
 
-func (p twoPeers) Cluster() fsm.Incarnation { return p.cluster }
+func (p twoPeers) Cluster() fsm.ID { return p.cluster }
 
 func (twoPeers) Records() []fsm.Node {
 	return []fsm.Node{{ID: "x0", ClientAddress: "x0:1"}, {ID: "x1", ClientAddress: "x1:1"}}

@@ -32,7 +32,7 @@ func (l *leadership) commitGenesis(ctx context.Context) error {
 	}
 	genesis := l.genesis
 	genesis.Settings = genesis.Settings.ForGenesis()
-	_, _ = rand.Read(genesis.Incarnation[:]) // never fails
+	_, _ = rand.Read(genesis.ClusterID[:]) // never fails
 	return l.commit(ctx, fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: genesis}}})
 }
 

@@ -55,7 +55,7 @@ func (r *Replica) awaitsAddition() bool {
 // any entries, so it also queries the nodes that it knows from handshakes.
 func (r *Replica) leaderConfirmsRemoval(ctx context.Context) bool {
 	cluster := r.config.Peers.Cluster()
-	if cluster == (fsm.Incarnation{}) {
+	if cluster == (fsm.ID{}) {
 		return false // Without the cluster's ID, this node cannot verify that a response comes from its own cluster.
 	}
 	ctx, cancel := context.WithTimeout(ctx, membershipCheckInterval)

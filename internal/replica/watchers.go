@@ -25,7 +25,7 @@ func (r *Replica) resumeWatchHistory() {
 		return
 	}
 	view := r.View()
-	if err := r.Watches().Resume(r.config.WatchHistory, view.Incarnation(), view.Revision()); err != nil {
+	if err := r.Watches().Resume(r.config.WatchHistory, view.ClusterID(), view.Revision()); err != nil {
 		r.config.Log.Warn("cannot use the saved watch history; the history starts at the snapshot", "error", err)
 	}
 }

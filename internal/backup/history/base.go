@@ -125,7 +125,7 @@ func (h *History) PutBaseFor(ctx context.Context, recipients string, state *fsm.
 	m := Manifest{Cluster: hex.EncodeToString(h.cluster[:]), ClusterName: state.ClusterName(), Index: b.Index, Term: state.Term(),
 		Time: wallTime(state.EntryWall()), Revision: state.Revision(), Digest: state.Digest(),
 		FeatureLevel: state.Level(), SHA256: sum, Recipients: recipients, Parts: parts}
-	if old := state.Replaced(); len(old) > 0 {
+	if old := state.Predecessors(); len(old) > 0 {
 		m.Predecessor = hex.EncodeToString(old[len(old)-1].Cluster[:])
 	}
 	object, err := wrapJSON(manifestKind, m)

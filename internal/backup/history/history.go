@@ -21,7 +21,7 @@ import (
 // History is one cluster's part of a store. It is safe for concurrent use.
 type History struct {
 	store      objectstore.Store
-	cluster    fsm.Incarnation
+	cluster    fsm.ID
 	prefix     string
 	recipients []age.Recipient
 	encoder    func() *zstd.Encoder
@@ -30,7 +30,7 @@ type History struct {
 
 // New returns a cluster's history, without any I/O. New objects are encrypted if there are
 // recipients.
-func New(store objectstore.Store, cluster fsm.Incarnation, recipients []age.Recipient) *History {
+func New(store objectstore.Store, cluster fsm.ID, recipients []age.Recipient) *History {
 	return &History{store, cluster, hex.EncodeToString(cluster[:]) + "/", recipients,
 		sync.OnceValue(newEncoder), sync.OnceValue(newDecoder)}
 }

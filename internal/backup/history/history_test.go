@@ -91,7 +91,7 @@ func TestDamagedMisplacedAndNewerSegmentsAreRejected(t *testing.T) {
 	h := New(storetest.NewMemory(), cluster, nil)
 	s, _ := h.parseSegmentName(goldenSegmentName)
 	object := encodeSegment(cluster, goldenContent)
-	objects := [][]byte{encodeSegment(fsm.Incarnation{2}, goldenContent), encodeSegment(cluster, Content{Entries: ticks(7, 11)})}
+	objects := [][]byte{encodeSegment(fsm.ID{2}, goldenContent), encodeSegment(cluster, Content{Entries: ticks(7, 11)})}
 	for i := range object {
 		flipped := bytes.Clone(object)
 		flipped[i] ^= 2
@@ -195,6 +195,6 @@ func FuzzSegment(f *testing.F) {
 	})
 }
 
-func encodeSegment(cluster fsm.Incarnation, c Content) []byte {
+func encodeSegment(cluster fsm.ID, c Content) []byte {
 	return New(nil, cluster, nil).encodeSegment(c)
 }

@@ -14,7 +14,7 @@ import (
 
 var (
 	background = context.Background()
-	cluster    = fsm.Incarnation{0xc1, 15: 1}
+	cluster    = fsm.ID{0xc1, 15: 1}
 	epoch      = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 )
 

@@ -162,7 +162,7 @@ func (m *pruneModel) step() {
 
 func (m *pruneModel) maybeAddForeign(ours string) {
 	if m.chance(8) {
-		other := strings.Replace(ours, m.history.Prefix(), New(nil, fsm.Incarnation{2}, nil).Prefix(), 1)
+		other := strings.Replace(ours, m.history.Prefix(), New(nil, fsm.ID{2}, nil).Prefix(), 1)
 		for _, name := range []string{ours + ".bak", other} {
 			m.foreign = append(m.foreign, name)
 			require.NoError(m.t, m.store.Put(background, name, strings.NewReader("foreign")))

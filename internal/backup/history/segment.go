@@ -185,7 +185,7 @@ func (h *History) DecodeSegment(s Segment, object []byte) (Content, error) {
 	return c, nil
 }
 
-func decodeContent(body []byte) (cluster fsm.Incarnation, c Content, err error) {
+func decodeContent(body []byte) (cluster fsm.ID, c Content, err error) {
 	in := canon.NewReader(body)
 	copy(cluster[:], in.Fixed(len(cluster)))
 	index := in.Uint()

@@ -31,7 +31,7 @@ const day = 24 * time.Hour
 
 var (
 	ctx       = context.Background()
-	clusterID = fsm.Incarnation{0xc1}
+	clusterID = fsm.ID{0xc1}
 	epoch     = time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 )
 
@@ -90,7 +90,7 @@ func newWorld(t require.TestingT, level uint64) *world {
 		w.nodes[i] = &node{State: fsm.New(), rows: map[inbox.Queue][]*inbox.Record{}}
 		w.nodes[i].UseArchive(w.nodes[i])
 	}
-	genesis := fsm.Genesis{ClusterName: "shop", Incarnation: clusterID, Settings: fsm.DefaultSettings()}
+	genesis := fsm.Genesis{ClusterName: "shop", ClusterID: clusterID, Settings: fsm.DefaultSettings()}
 	w.apply(fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: genesis}}})
 	w.apply(fsm.Entry{NewLevel: level})
 	return w

@@ -55,7 +55,7 @@ func endOf(s history.Segment) Point { return Point{s.Last, s.Time, s.Revision, s
 
 // Catalog is what the names and manifests of one cluster's objects show. Reading it needs no key.
 type Catalog struct {
-	Cluster fsm.Incarnation
+	Cluster fsm.ID
 	// Name and Predecessor are empty if there is no base.
 	Name, Predecessor string
 	Bases             []Base
@@ -83,7 +83,7 @@ type Catalog struct {
 	partOutcomes map[partUse]error
 }
 
-func (r *Reader) readCatalog(ctx context.Context, id fsm.Incarnation) (*Catalog, error) {
+func (r *Reader) readCatalog(ctx context.Context, id fsm.ID) (*Catalog, error) {
 	c := &Catalog{Cluster: id, reader: r, history: history.New(r.store, id, nil), listed: time.Now(),
 		partOutcomes: map[partUse]error{}}
 	if err := c.readBases(ctx); err != nil {

@@ -21,12 +21,12 @@ type StoredCluster struct {
 }
 
 // ParseClusterID returns the cluster whose objects are in the store's directory of the given name.
-func ParseClusterID(dir string) (fsm.Incarnation, bool) {
+func ParseClusterID(dir string) (fsm.ID, bool) {
 	id, err := hex.DecodeString(dir)
-	if err != nil || len(id) != len(fsm.Incarnation{}) {
-		return fsm.Incarnation{}, false
+	if err != nil || len(id) != len(fsm.ID{}) {
+		return fsm.ID{}, false
 	}
-	return fsm.Incarnation(id), true
+	return fsm.ID(id), true
 }
 
 // Clusters yields the clusters that have a base in a store, with two requests for each. An error

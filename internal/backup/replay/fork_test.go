@@ -140,8 +140,8 @@ func TestSuccessorIsReportedIfItsListingFails(t *testing.T) {
 	c, err := w.catalog(t.Context())
 	require.NoError(t, err)
 	next := w.states[5].Copy()
-	next.Restore("shop", fsm.Incarnation{0xc2})
-	_, err = history.New(w.store, next.Incarnation(), nil).PutBase(t.Context(), next, at(6), strings.NewReader("state"))
+	next.Restore("shop", fsm.ID{0xc2})
+	_, err = history.New(w.store, next.ClusterID(), nil).PutBase(t.Context(), next, at(6), strings.NewReader("state"))
 	require.NoError(t, err)
 	w.store.SetHook(func(_ context.Context, call storetest.Call) error {
 		if strings.Contains(call.Name, "/log/") {

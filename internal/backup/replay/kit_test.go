@@ -22,7 +22,7 @@ import (
 	"github.com/kvonce/kvonce/internal/replica/archive"
 )
 
-var clusterID = fsm.Incarnation{0xc1}
+var clusterID = fsm.ID{0xc1}
 
 // at returns the time of the entry with the given index, unless a test changes the clock.
 func at(seconds uint64) time.Time { return time.Unix(1_800_000_000+int64(seconds), 0).UTC() }
@@ -46,7 +46,7 @@ func newWorld(t *testing.T, last uint64) *world {
 	w := &world{t: t, store: storetest.NewMemory(), log: []raft.Log{{}}, states: []*fsm.State{fsm.New()}}
 	settings := fsm.DefaultSettings()
 	settings[fsm.InboxRetention] = 20_000
-	w.add(fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", Incarnation: clusterID, Settings: settings}}}})
+	w.add(fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: fsm.Genesis{ClusterName: "shop", ClusterID: clusterID, Settings: settings}}}})
 	w.putUpTo(last)
 	return w
 }

@@ -30,7 +30,7 @@ type machine struct {
 }
 
 func archiveState(s *fsm.State) archive.State {
-	return archive.State{Cluster: s.Incarnation(), Index: s.Index(), Extent: s.Inbox().Extent()}
+	return archive.State{Cluster: s.ClusterID(), Index: s.Index(), Extent: s.Inbox().Extent()}
 }
 
 // ImportFile reads a backup file into an empty archive, and returns its state.
@@ -78,8 +78,8 @@ func (c *Catalog) readState(ctx context.Context, b Base,
 		if s, _, err = decode(file); err != nil {
 			return 0, err
 		}
-		if s.Incarnation() != c.Cluster || s.Index() != b.Index {
-			return 0, &backup.InvalidError{Reason: fmt.Sprintf("it holds index %d of cluster %x", s.Index(), s.Incarnation())}
+		if s.ClusterID() != c.Cluster || s.Index() != b.Index {
+			return 0, &backup.InvalidError{Reason: fmt.Sprintf("it holds index %d of cluster %x", s.Index(), s.ClusterID())}
 		}
 		return s.Digest(), nil
 	})
@@ -145,7 +145,7 @@ func (m *machine) archiveIfDue(ctx context.Context) error {
 	for rest := m.state.Archivable(); len(rest) > 0 && ctx.Err() == nil; {
 		var batch []*inbox.Record
 		batch, rest = inbox.SplitBatch(rest, 2*archive.BatchRecords, 2*archive.BatchBytes)
-		if err := m.archive.Add(m.state.Incarnation(), batch, inbox.BoundAfter(batch)); err != nil {
+		if err := m.archive.Add(m.state.ClusterID(), batch, inbox.BoundAfter(batch)); err != nil {
 			return err
 		}
 		m.state.MarkArchived(batch)

@@ -99,7 +99,7 @@ func (r *Reader) explainEmpty(ctx context.Context, dirs []string) error {
 // the restored state s. A base of s itself does not count: a member that was restored sooner may
 // have taken it while it waits for the others.
 func (r *Reader) HoldsSuccessor(ctx context.Context, s *fsm.State) (bool, error) {
-	h := history.New(r.store, s.Incarnation(), nil)
+	h := history.New(r.store, s.ClusterID(), nil)
 	for _, err := range h.Segments(ctx, 0) {
 		return err == nil, err
 	}

@@ -103,7 +103,7 @@ func (r *rig) writeFor(d time.Duration) (index uint64) {
 }
 
 func (r *rig) history() *history.History {
-	return history.New(r.store, r.Nodes[0].View().Incarnation(), nil)
+	return history.New(r.store, r.Nodes[0].View().ClusterID(), nil)
 }
 
 // stored returns the store's chain, as a restore would find it.

@@ -79,7 +79,7 @@ func (s *Shipper) Run(ctx context.Context, r *replica.Replica, members *Members)
 			return
 		}
 	}
-	h := history.New(s.config.Store, r.View().Incarnation(), s.config.Recipients)
+	h := history.New(s.config.Store, r.View().ClusterID(), s.config.Recipients)
 	surveyor := newSurveyor(s, r, h)
 	var wg sync.WaitGroup
 	wg.Go(func() { surveyor.run(ctx) })

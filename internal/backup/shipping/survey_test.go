@@ -29,7 +29,7 @@ func TestNodeWithoutARecipientWarnsOfAnEncryptedBase(t *testing.T) {
 		key, err := age.GenerateX25519Identity()
 		require.NoError(t, err)
 		recipients, m := []age.Recipient{key.Recipient()}, r.Leader()
-		encrypted := history.New(r.store, m.View().Incarnation(), recipients)
+		encrypted := history.New(r.store, m.View().ClusterID(), recipients)
 		warnings := func(recipients []age.Recipient) int {
 			var log strings.Builder
 			s := New(Config{Store: r.store, Recipients: recipients, Now: time.Now, Log: slog.New(slog.NewTextHandler(&log, nil))})

@@ -16,10 +16,10 @@ import (
 
 const parent = "raft"
 
-var testCluster = fsm.Incarnation{1}
+var testCluster = fsm.ID{1}
 
 func stateOf(s *fsm.State) State {
-	return State{Cluster: s.Incarnation(), Index: s.Index(), Extent: s.Inbox().Extent()}
+	return State{Cluster: s.ClusterID(), Index: s.Index(), Extent: s.Inbox().Extent()}
 }
 
 func syncDir(t require.TestingT, fs vfs.FS, name string) {
@@ -32,7 +32,7 @@ func syncDir(t require.TestingT, fs vfs.FS, name string) {
 func genesis(changes ...fsm.Change) *fsm.Entry {
 	settings, _ := fsm.DefaultSettings().With(changes...)
 	return &fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis,
-		Genesis: fsm.Genesis{ClusterName: "test", Incarnation: testCluster, Settings: settings}}}}
+		Genesis: fsm.Genesis{ClusterName: "test", ClusterID: testCluster, Settings: settings}}}}
 }
 
 func keyOf(consumer, message string) inbox.Key {

@@ -261,7 +261,7 @@ func (s *simulation) startTail(n *simulatedNode) {
 		s.apply(n)
 	}
 	n.state.StartTail(func(from uint64, batch []*inbox.Record) bool {
-		ok := n.store.Append(n.state.Incarnation(), from, batch)
+		ok := n.store.Append(n.state.ClusterID(), from, batch)
 		s.note("tail drained", ok)
 		s.note("tail rejected", !ok)
 		s.note("two buffers", len(n.store.allBuffers()) == 2)
@@ -287,7 +287,7 @@ func (s *simulation) archive(n *simulatedNode) {
 		n.batch, _ = inbox.SplitBatch(n.state.Copy().Archivable(), 1+s.random.Uint64N(20), BatchBytes)
 		n.from, n.written = n.state.Inbox().Extent().Bound(), false
 	case !n.written:
-		require.NoError(s.t, n.store.Buffer(n.state.Incarnation(), n.from, n.batch, 1+s.random.Uint64N(60)))
+		require.NoError(s.t, n.store.Buffer(n.state.ClusterID(), n.from, n.batch, 1+s.random.Uint64N(60)))
 		n.written = true
 	default:
 		var slice []*inbox.Record
@@ -432,7 +432,7 @@ func (s *simulation) replaceCluster(n *simulatedNode) {
 	if !n.state.Born() || s.random.IntN(6) > 0 {
 		return
 	}
-	first, id := &simulatedNode{fs: n.fs, dir: n.dir + "+"}, fsm.Incarnation{2, byte(len(n.dir))}
+	first, id := &simulatedNode{fs: n.fs, dir: n.dir + "+"}, fsm.ID{2, byte(len(n.dir))}
 	require.NoError(s.t, n.fs.MkdirAll(first.dir, 0o700))
 	syncDir(s.t, n.fs, "")
 	if s.random.IntN(2) == 0 {
@@ -456,14 +456,14 @@ func (s *simulation) replaceCluster(n *simulatedNode) {
 	}
 }
 
-func (s *simulation) recoverFrom(n, first *simulatedNode, id fsm.Incarnation) {
+func (s *simulation) recoverFrom(n, first *simulatedNode, id fsm.ID) {
 	first.state = n.state.Copy()
 	first.state.Restore("test", id)
 	require.NoError(s.t, n.store.CloneFor(first.dir, [16]byte{}, stateOf(first.state)))
 	s.seen["recover"]++
 }
 
-func (s *simulation) restoreFrom(n, first *simulatedNode, id fsm.Incarnation) {
+func (s *simulation) restoreFrom(n, first *simulatedNode, id fsm.ID) {
 	store, err := openStore(first.dir, Options{FS: n.fs, BatchRecords: 4})
 	require.NoError(s.t, err)
 	s.allowGenerations(store, n.state)

@@ -13,13 +13,13 @@ import (
 // A saved history cannot become wrong, however old it is. It holds only committed changes, and a
 // cluster's events for a revision never change. It can only end too early to be of use.
 type Saved struct {
-	cluster fsm.Incarnation
+	cluster fsm.ID
 	history history
 }
 
 // Save returns the history, including everything that has been published. [Hub.Run] must not be
 // running.
-func (h *Hub) Save(cluster fsm.Incarnation) *Saved {
+func (h *Hub) Save(cluster fsm.ID) *Saved {
 	h.recordPublished()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -33,7 +33,7 @@ func (h *Hub) Save(cluster fsm.Incarnation) *Saved {
 // unchanged. Call Resume before [Hub.Run] and [Hub.Watch].
 //
 // Resume empties s, so that a remaining reference to s keeps no events in memory.
-func (h *Hub) Resume(s *Saved, cluster fsm.Incarnation, revision uint64) error {
+func (h *Hub) Resume(s *Saved, cluster fsm.ID, revision uint64) error {
 	saved := s.history
 	s.history = history{}
 	switch {

@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 )
 
-var testCluster = fsm.Incarnation{1}
+var testCluster = fsm.ID{1}
 
 // ledger is a source that also keeps its mutations, so that it can replay them like a log.
 type ledger struct {
@@ -196,10 +196,10 @@ func TestResumeRejectsAHistoryThatDoesNotLeadToTheSnapshot(t *testing.T) {
 	l := smallLedger(t)
 	head := l.state.Revision()
 	for problem, snapshot := range map[string]struct {
-		cluster  fsm.Incarnation
+		cluster  fsm.ID
 		revision uint64
 	}{
-		"another cluster":     {fsm.Incarnation{2}, head},
+		"another cluster":     {fsm.ID{2}, head},
 		"before the snapshot": {testCluster, head + 1},
 	} {
 		h := NewHub(64 << 10)

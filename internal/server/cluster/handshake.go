@@ -65,7 +65,7 @@ func (hs *handshake) loadFounders(dir *datadir.Dir) error {
 		return err
 	}
 	for id, directory := range m {
-		hs.directories.AddFounder(id, fsm.Incarnation(directory))
+		hs.directories.AddFounder(id, fsm.ID(directory))
 	}
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -105,10 +105,10 @@ func (hs *handshake) identityChanged(identity func() datadir.Identity) {
 }
 
 // Cluster returns the cluster id, or zero if it is not known yet.
-func (hs *handshake) Cluster() fsm.Incarnation {
+func (hs *handshake) Cluster() fsm.ID {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	return fsm.Incarnation(hs.identity.Cluster)
+	return fsm.ID(hs.identity.Cluster)
 }
 
 // levelLocked returns the feature level that this node advertises. A node that holds the level
@@ -309,7 +309,7 @@ func (hs *handshake) sharesLog(h *kvoncev1.PeerHello) bool {
 func (hs *handshake) Learned(h *kvoncev1.PeerHello, _ string) {
 	n := fsm.Node{ID: h.GetNodeId(), ClientAddress: h.GetClientAddress(), HTTPAddress: h.GetHttpAddress(),
 		RaftAddress: ownAddress(h), Version: h.GetVersion(), FeatureLevel: uint64(h.GetFeatureLevel())}
-	copy(n.Folder[:], h.GetFolderIncarnation())
+	copy(n.DirectoryID[:], h.GetFolderIncarnation())
 	hs.addresses.learn(h)
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -345,10 +345,10 @@ func (hs *handshake) uncertified(members []string) (list []string) {
 func (hs *handshake) Records() []fsm.Node {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	list := []fsm.Node{{ID: hs.config.ID, Folder: fsm.Incarnation(hs.identity.Directory), RaftAddress: hs.config.AdvertiseRaft,
+	list := []fsm.Node{{ID: hs.config.ID, DirectoryID: fsm.ID(hs.identity.Directory), RaftAddress: hs.config.AdvertiseRaft,
 		ClientAddress: hs.config.AdvertiseClient, HTTPAddress: hs.config.AdvertiseHTTP, Version: hs.config.Version, FeatureLevel: hs.levelLocked()}}
 	for _, n := range hs.known {
-		if pinned, ok := hs.directories.Of(n.ID); !ok || pinned == n.Folder {
+		if pinned, ok := hs.directories.Of(n.ID); !ok || pinned == n.DirectoryID {
 			list = append(list, n)
 		}
 	}

@@ -146,7 +146,7 @@ func (p *Peers) probeMembers(ctx context.Context, members raft.Configuration) (a
 
 // FindOldNodes probes the given addresses. It describes each node that has the successor's cluster
 // name but belongs to a different cluster.
-func FindOldNodes(ctx context.Context, addresses []string, name string, successor fsm.Incarnation) []string {
+func FindOldNodes(ctx context.Context, addresses []string, name string, successor fsm.ID) []string {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	found := make([]string, len(addresses))
@@ -158,7 +158,7 @@ func FindOldNodes(ctx context.Context, addresses []string, name string, successo
 	return slices.DeleteFunc(found, func(s string) bool { return s == "" })
 }
 
-func oldNodeAt(ctx context.Context, address, name string, successor fsm.Incarnation) string {
+func oldNodeAt(ctx context.Context, address, name string, successor fsm.ID) string {
 	connected := false
 	connect := func(ctx context.Context, _ string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 		c, err := dial(ctx)

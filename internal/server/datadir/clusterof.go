@@ -12,13 +12,13 @@ import (
 
 // ClusterOf returns the cluster id in a data directory, which may be in use. The id is zero until
 // the node has joined or founded a cluster.
-func ClusterOf(path string) (fsm.Incarnation, error) {
+func ClusterOf(path string) (fsm.ID, error) {
 	var id Identity
 	text, err := os.ReadFile(filepath.Join(path, identityFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return fsm.Incarnation{}, nil
+		return fsm.ID{}, nil
 	} else if err == nil {
 		err = json.Unmarshal(text, &id)
 	}
-	return fsm.Incarnation(id.Cluster), err
+	return fsm.ID(id.Cluster), err
 }

@@ -38,7 +38,7 @@ func TestFailedStatDoesNotDiscardARecoveredCluster(t *testing.T) {
 
 	recovered, err := Recover(dir, "n1", false)
 	require.NoError(t, err)
-	require.Equal(t, s.Successor, recovered.State.Incarnation())
+	require.Equal(t, s.Successor, recovered.State.ClusterID())
 	require.Equal(t, "v", valueOf(recovered, "k"))
 }
 

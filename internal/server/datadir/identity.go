@@ -25,7 +25,7 @@ const (
 
 // ID identifies one incarnation of a data directory or a cluster. In JSON, it is encoded in
 // hexadecimal.
-type ID fsm.Incarnation
+type ID fsm.ID
 
 // MarshalText implements encoding.TextMarshaler.
 func (h ID) MarshalText() ([]byte, error) { return []byte(hex.EncodeToString(h[:])), nil }
@@ -137,7 +137,7 @@ func (d *Dir) newIdentity(id, clusterName string) error {
 }
 
 // SetCluster records the cluster id. It fails if the directory belongs to another cluster.
-func (d *Dir) SetCluster(c fsm.Incarnation) error {
+func (d *Dir) SetCluster(c fsm.ID) error {
 	if own := d.Identity().Cluster; own != (ID{}) && own != ID(c) {
 		return replica.Unrecoverable("data directory %s belongs to cluster %x, but its log belongs to %x", d.path, own, c)
 	}
@@ -146,7 +146,7 @@ func (d *Dir) SetCluster(c fsm.Incarnation) error {
 
 // SetSupersedes records that this cluster has committed an entry and therefore replaces its
 // predecessors.
-func (d *Dir) SetSupersedes(predecessors []fsm.Replaced) error {
+func (d *Dir) SetSupersedes(predecessors []fsm.Predecessor) error {
 	if len(d.Identity().Supersedes) > 0 {
 		return nil
 	}

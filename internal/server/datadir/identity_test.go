@@ -14,7 +14,7 @@ import (
 func TestRetrySavesIdentityChangeAfterFailedWrite(t *testing.T) {
 	for name, change := range map[string]func(*Dir) error{
 		"level":   func(d *Dir) error { return d.SetLevel(2) },
-		"cluster": func(d *Dir) error { return d.SetCluster(fsm.Incarnation{1}) },
+		"cluster": func(d *Dir) error { return d.SetCluster(fsm.ID{1}) },
 		"store":   func(d *Dir) error { return d.setWAL(true) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -42,8 +42,8 @@ func founderDir(t *testing.T, store string) string {
 	require.NoError(t, err)
 	require.NoError(t, d.InitLogStore(store))
 	require.NoError(t, d.Bootstrap(Members{"n1": d.id.Directory}, []Peer{{"n1", "a:1"}, {"n2", "b:2"}, {"n3", "c:3"}}))
-	genesis := fsm.Genesis{Incarnation: fsm.Incarnation{1}, ClusterName: "test", Settings: fsm.DefaultSettings()}
-	require.NoError(t, d.SetCluster(genesis.Incarnation))
+	genesis := fsm.Genesis{ClusterID: fsm.ID{1}, ClusterName: "test", Settings: fsm.DefaultSettings()}
+	require.NoError(t, d.SetCluster(genesis.ClusterID))
 	require.NoError(t, d.Close())
 	appendEntry(t, d.path, "", &fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: genesis}}})
 	return d.path

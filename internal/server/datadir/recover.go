@@ -31,9 +31,9 @@ const (
 type Survivor struct {
 	replica.Stored
 	ID         string
-	Successor  fsm.Incarnation // the cluster that Recover created, or zero
-	Alone      bool            // the node is the only voter, so there is nothing to recover
-	Superseded bool            // another cluster has replaced this node's cluster
+	Successor  fsm.ID // the cluster that Recover created, or zero
+	Alone      bool   // the node is the only voter, so there is nothing to recover
+	Superseded bool   // another cluster has replaced this node's cluster
 
 	messages archive.Store
 }

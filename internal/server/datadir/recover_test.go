@@ -63,7 +63,7 @@ func TestRecoveryIsCompletedAfterACrash(t *testing.T) {
 			require.Len(t, kept, 1)
 			before, err := Recover(kept[0], "n1", false)
 			require.NoError(t, err)
-			require.Equal(t, old.Cluster, ID(before.State.Incarnation()))
+			require.Equal(t, old.Cluster, ID(before.State.ClusterID()))
 			require.Len(t, before.Members, 3)
 		})
 	}

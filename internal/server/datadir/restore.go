@@ -111,10 +111,10 @@ func knownAddresses(s *fsm.State, peers []Peer) []string {
 // restoredCluster derives the new cluster id from the backup's state and the restore parameters, so
 // that all members compute the same id without communicating. The peers must be sorted. If two
 // kvonce versions would restore the backup to different states, they derive different ids.
-func restoredCluster(s *fsm.State, name string, peers []Peer, o RestoreOptions) (id fsm.Incarnation) {
+func restoredCluster(s *fsm.State, name string, peers []Peer, o RestoreOptions) (id fsm.ID) {
 	h := sha256.New()
 	// Writing to a hash never fails.
-	_, _ = fmt.Fprintf(h, "kvonce restore %d %x %d %d %016x %q %q", fsm.FeatureLevel, s.Incarnation(), s.Index(), s.Term(), s.Digest(), name, o.Token)
+	_, _ = fmt.Fprintf(h, "kvonce restore %d %x %d %d %016x %q %q", fsm.FeatureLevel, s.ClusterID(), s.Index(), s.Term(), s.Digest(), name, o.Token)
 	// PauseConsumers changes the restored state, so it must also change the id.
 	if o.PauseConsumers {
 		_, _ = fmt.Fprint(h, " paused")
@@ -182,7 +182,7 @@ func (t Target) fill(d *Dir, load stateLoader) error {
 	if err != nil {
 		return err
 	}
-	d.id = Identity{Format: levelFormat, FeatureLevel: s.Level(), ID: t.ID, ClusterName: s.ClusterName(), Cluster: ID(s.Incarnation()),
+	d.id = Identity{Format: levelFormat, FeatureLevel: s.Level(), ID: t.ID, ClusterName: s.ClusterName(), Cluster: ID(s.ClusterID()),
 		Directory: directory}
 	if t.LogStore != LogInBolt {
 		d.id.Format = walFormat

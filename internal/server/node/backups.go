@@ -55,7 +55,7 @@ func (b *Backups) interval() time.Duration {
 // trimBackups deletes old backups at startup if Backups.Keep has been lowered, even on a follower.
 // It runs before the log is opened, because the backups may have filled the disk that holds the
 // log.
-func (n *Node) trimBackups(cluster fsm.Incarnation) {
+func (n *Node) trimBackups(cluster fsm.ID) {
 	c := n.config.Backups
 	if c.Dir == "" {
 		return
@@ -84,7 +84,7 @@ func (n *Node) scheduleBackups(ctx context.Context) {
 		if !k.View().Born() {
 			continue
 		}
-		store := &backup.Store{Dir: c.Dir, Cluster: k.View().Incarnation(), Keep: c.Keep}
+		store := &backup.Store{Dir: c.Dir, Cluster: k.View().ClusterID(), Keep: c.Keep}
 		n.backupIO.Begin(nonblock.Patience)
 		if !k.Stats().ClockAlarm {
 			store.RemoveAbandoned()

@@ -20,7 +20,7 @@ func TestLoweredBackupRetentionAppliesAtStartup(t *testing.T) {
 	m := c.nodes[0]
 	c.start(m)
 	c.ready(m)
-	store := &backup.Store{Dir: t.TempDir(), Cluster: m.node.replica.Load().View().Incarnation(), Keep: 3}
+	store := &backup.Store{Dir: t.TempDir(), Cluster: m.node.replica.Load().View().ClusterID(), Keep: 3}
 	require.NoError(t, c.halt(m))
 	dir, err := datadir.Open(m.config.DataDir, "", "")
 	require.NoError(t, err)

@@ -119,7 +119,7 @@ func (n *Node) watchFounding(ctx context.Context, store objectstore.Store, deadl
 func (n *Node) foundingWarnings() []health.Warning {
 	k, own := n.replica.Load(), ""
 	if k != nil {
-		own = fmt.Sprintf("%x", k.View().Incarnation())
+		own = fmt.Sprintf("%x", k.View().ClusterID())
 	}
 	others := n.founding.others(own)
 	if len(others) == 0 || (k != nil && !k.View().Born()) {

@@ -151,5 +151,5 @@ func TestPromotionRecordsDirectoryIDOfOfflineFoundingMember(t *testing.T) {
 	require.NoError(t, dir.Close())
 	record, ok := later.node.replica.Load().View().Node("n3")
 	require.True(t, ok)
-	require.EqualValues(t, dir.Identity().Directory, record.Folder)
+	require.EqualValues(t, dir.Identity().Directory, record.DirectoryID)
 }

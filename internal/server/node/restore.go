@@ -54,8 +54,8 @@ func RestoreFrom(from datadir.Source, c Config, o datadir.RestoreOptions) (*Rest
 // the new member list.
 func (r *Restored) OldNodes(ctx context.Context) []string {
 	// A backup that is restored under another cluster name may run alongside the original cluster.
-	if len(r.Replaced()) == 0 {
+	if len(r.Predecessors()) == 0 {
 		return nil
 	}
-	return cluster.FindOldNodes(ctx, r.addresses, r.ClusterName(), r.Incarnation())
+	return cluster.FindOldNodes(ctx, r.addresses, r.ClusterName(), r.ClusterID())
 }

@@ -178,7 +178,7 @@ func TestG2WipedNodeCannotRejoinRestoredCluster(t *testing.T) {
 	require.NoError(t, os.RemoveAll(m.config.DataDir))
 	again, err := Restore(bytes.NewReader(file), m.config, datadir.RestoreOptions{})
 	require.NoError(t, err)
-	require.Equal(t, s.Incarnation(), again.Incarnation())
+	require.Equal(t, s.ClusterID(), again.ClusterID())
 	c.start(m)
 	c.requireExit(m, "cannot be restored a second time")
 }
@@ -205,7 +205,7 @@ func TestRestoreValidatesInputAndDerivesClusterID(t *testing.T) {
 	}()))
 
 	// Changing any restore parameter yields a different cluster id.
-	seen := map[fsm.Incarnation]bool{}
+	seen := map[fsm.ID]bool{}
 	for i, change := range []func(*Config) string{
 		func(*Config) string { return "" },
 		func(*Config) string { return "second try" },
@@ -220,7 +220,7 @@ func TestRestoreValidatesInputAndDerivesClusterID(t *testing.T) {
 		conf.DataDir = filepath.Join(t.TempDir(), "data")
 		s, err := Restore(bytes.NewReader(file), conf, datadir.RestoreOptions{Token: change(&conf)})
 		require.NoError(t, err)
-		seen[s.Incarnation()] = true
+		seen[s.ClusterID()] = true
 		require.Len(t, seen, i+1)
 	}
 }
@@ -256,7 +256,7 @@ func TestRestoredClusterAcceptsNewMembers(t *testing.T) {
 	}
 	for _, m := range c.nodes {
 		v := m.node.replica.Load().View()
-		require.Equal(t, s.Incarnation(), v.Incarnation())
+		require.Equal(t, s.ClusterID(), v.ClusterID())
 		require.Greater(t, v.Index(), s.Index())
 	}
 }

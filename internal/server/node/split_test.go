@@ -76,7 +76,7 @@ func TestClientsSwitchToRestoredClusterOnlyAfterItsFirstCommit(t *testing.T) {
 	m := c.nodes[0]
 	c.start(m)
 	require.Eventually(t, func() bool { return m.node.Service().Stats().Started }, testTimeout, poll)
-	predecessor := old.node.replica.Load().View().Incarnation()
+	predecessor := old.node.replica.Load().View().ClusterID()
 	hello := &kvoncev1.Hello{Incarnation: predecessor[:]}
 	require.Nil(t, m.node.Service().Welcome(hello).GetSuccession())
 	require.Equal(t, kvoncev1.Code_NOT_READY, m.node.Service().Welcome(hello).GetCode())

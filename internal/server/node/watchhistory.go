@@ -31,7 +31,7 @@ func (r *running) saveWatchHistory(k *replica.Replica, deadline time.Time) {
 	path := datadir.WatchHistoryPath(r.config.DataDir)
 	done := make(chan error, 1)
 	go func() { // It is not awaited beyond the deadline, because the disk may hang.
-		saved := k.Watches().Save(k.View().Incarnation())
+		saved := k.Watches().Save(k.View().ClusterID())
 		done <- saved.WriteFile(ctx, path)
 	}()
 	var err error

@@ -32,12 +32,12 @@ func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 	if !view.Born() {
 		return w
 	}
-	incarnation := view.Incarnation()
-	w.Incarnation = incarnation[:]
-	if want := h.GetIncarnation(); len(want) > 0 && string(want) != string(incarnation[:]) {
+	clusterID := view.ClusterID()
+	w.Incarnation = clusterID[:]
+	if want := h.GetIncarnation(); len(want) > 0 && string(want) != string(clusterID[:]) {
 		w.Code = kvoncev1.Code_WRONG_CLUSTER
 		// The length of the requested cluster ID was validated earlier.
-		if last, ok := view.Replaces(fsm.Incarnation(want)); ok {
+		if last, ok := view.Replaces(fsm.ID(want)); ok {
 			// This restored cluster may never reach a quorum, and a client that switches to it
 			// cannot switch back.
 			if !view.Established() {
@@ -46,7 +46,7 @@ func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 			}
 			w.Succession = &kvoncev1.Succession{LastIndex: last.Index, LastTerm: last.Term}
 		}
-		w.Message = fmt.Sprintf("cluster ID mismatch: this is cluster %x, not %x", incarnation, want)
+		w.Message = fmt.Sprintf("cluster ID mismatch: this is cluster %x, not %x", clusterID, want)
 	}
 	return w
 }

@@ -55,7 +55,7 @@ func (q *requestHandler) forwardInOrder(leader string, c transport.Caller, r *kv
 		reply(q.rejection(err))
 		return
 	}
-	m, cluster := callFor(c, r), q.replica.View().Incarnation()
+	m, cluster := callFor(c, r), q.replica.View().ClusterID()
 	m.Incarnation = cluster[:]
 	q.linkTo(leader).Send(m, func(out *kvoncev1.Response, err error) {
 		if err != nil {

@@ -81,7 +81,7 @@ func TestForwardedRequestTakesNoSecondHop(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		follower := c.Others(c.Leader())[0]
 		c.WaitRecords()
-		id, request := follower.View().Incarnation(), Put("k", "v")
+		id, request := follower.View().ClusterID(), Put("k", "v")
 		request.Forward = true
 		out := make(chan *kvoncev1.Response, 1)
 		peer := follower.Service.Peer()

@@ -17,10 +17,10 @@ const maxExportedItems = 4000
 // exportPage returns the items after a cursor. No state is pinned between pages, so any node can
 // continue an export. Instead, each page reports whether a message has changed since the first.
 func exportPage(view *fsm.State, c inbox.ConsumerKey, m *kvoncev1.ExportItems) (*kvoncev1.ExportPage, error) {
-	incarnation, after := view.Incarnation(), m.GetAfter()
+	clusterID, after := view.ClusterID(), m.GetAfter()
 	if after == nil {
-		after = &kvoncev1.ExportCursor{StartMs: view.Time(), Incarnation: incarnation[:]}
-	} else if !bytes.Equal(after.Incarnation, incarnation[:]) {
+		after = &kvoncev1.ExportCursor{StartMs: view.Time(), Incarnation: clusterID[:]}
+	} else if !bytes.Equal(after.Incarnation, clusterID[:]) {
 		return nil, invalid("the export", "was started before the cluster was restored; export again")
 	}
 	out, size := &kvoncev1.ExportPage{}, 0

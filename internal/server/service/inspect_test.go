@@ -115,7 +115,7 @@ func TestInspectionNeverReportsNotAppliedAfterARestore(t *testing.T) {
 		view := l.Replica.View()
 		c.Crash(l) // Copying counts as a write, so the node must not use the view anymore.
 		restored := view.Copy()
-		restored.Restore("clone", fsm.Incarnation{1})
+		restored.Restore("clone", fsm.ID{1})
 		require.Equal(t, "RESTORED from 2, 1-3 UNKNOWN, 4-4 APPLIED, 5-0 UNKNOWN",
 			outcomesIn(service.ClientView(restored, nil, &kvoncev1.ClientRead{Id: app.ClientID})))
 	})

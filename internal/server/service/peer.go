@@ -112,13 +112,13 @@ func (p *peer) CallFor(ctx context.Context, r *kvoncev1.CallForRequest) (*kvonce
 
 // handlerFor returns the request handler if the node has started and the caller's cluster ID
 // (incarnation) matches the ID of this cluster.
-func (p *peer) handlerFor(incarnation []byte) (*requestHandler, error) {
+func (p *peer) handlerFor(clusterID []byte) (*requestHandler, error) {
 	q := p.service.started.Load()
 	if q == nil {
 		return nil, errNotReady
 	}
-	if own := q.replica.View().Incarnation(); string(incarnation) != string(own[:]) {
-		return nil, status.Errorf(codes.FailedPrecondition, "cluster ID mismatch: this is cluster %x, not %x", own, incarnation)
+	if own := q.replica.View().ClusterID(); string(clusterID) != string(own[:]) {
+		return nil, status.Errorf(codes.FailedPrecondition, "cluster ID mismatch: this is cluster %x, not %x", own, clusterID)
 	}
 	return q, nil
 }

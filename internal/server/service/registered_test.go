@@ -42,7 +42,7 @@ func TestG4ForwardedWriteIsNotRefusedAfterALostAttempt(t *testing.T) {
 func TestForwardedCallWithoutARequestIsRejected(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
-		id := leader.Replica.View().Incarnation()
+		id := leader.Replica.View().ClusterID()
 		out, err := leader.Service.Peer().CallFor(t.Context(), &kvoncev1.CallForRequest{Incarnation: id[:]})
 		require.NoError(t, err)
 		requireResponse(t, kvoncev1.Code_INVALID_ARGUMENT, kvoncev1.Outcome_REFUSED, out)

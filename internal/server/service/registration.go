@@ -37,9 +37,9 @@ func (q *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Res
 			s[fsm.ClientTTLMin], s[fsm.ClientTTLMax])
 	}
 	if c := r.Client; c != nil {
-		incarnation := q.replica.View().Incarnation()
+		clusterID := q.replica.View().ClusterID()
 		out.Result = &kvoncev1.Response_Registered{Registered: &kvoncev1.Registered{
-			ClientId: c.ID, TtlMs: c.TTL, Window: c.Window, Ordered: c.Ordered, Incarnation: incarnation[:]}}
+			ClientId: c.ID, TtlMs: c.TTL, Window: c.Window, Ordered: c.Ordered, Incarnation: clusterID[:]}}
 	}
 	return out
 }

@@ -69,8 +69,8 @@ func (q *requestHandler) describe(out *kvoncev1.StatusResponse, disk health.Disk
 func describeState(out *kvoncev1.StatusResponse, view *fsm.State) {
 	r := view.Registry()
 	if view.Born() {
-		incarnation := view.Incarnation()
-		out.Incarnation = incarnation[:]
+		clusterID := view.ClusterID()
+		out.Incarnation = clusterID[:]
 	}
 	out.AppliedIndex, out.Revision, out.ClusterTimeMs = view.Index(), view.Revision(), view.Time()
 	out.FeatureLevel = uint32(view.Level())

@@ -89,7 +89,7 @@ func (w *watchStream) run(ctx context.Context) error {
 	if watcher != nil {
 		defer watcher.Close()
 	}
-	id := w.replica.View().Incarnation()
+	id := w.replica.View().ClusterID()
 	if err := w.deliverCharged(&kvoncev1.WatchResponse{Incarnation: id[:], Revision: revision}, w.listing, nil); err != nil {
 		return err
 	}

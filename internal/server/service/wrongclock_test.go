@@ -68,7 +68,7 @@ func restoreInPlace(t *testing.T, m *Node) {
 	require.NoError(t, err)
 	state, err := fsm.ReadSnapshot(content)
 	require.NoError(t, err)
-	state.Restore("test", fsm.Incarnation{1})
+	state.Restore("test", fsm.ID{1})
 	sink, err := m.Snapshots.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, m.Net)
 	require.NoError(t, err)
 	require.NoError(t, state.WriteSnapshot(sink))

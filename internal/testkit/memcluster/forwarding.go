@@ -40,7 +40,7 @@ func (f forwarder) Change(ctx context.Context, id string, m *kvoncev1.ClusterCha
 	if err != nil {
 		return nil, err
 	}
-	cluster := k.View().Incarnation()
+	cluster := k.View().ClusterID()
 	m.Incarnation = cluster[:]
 	return s.Peer().(kvoncev1.ForwardingServer).Change(ctx, m)
 }

@@ -44,7 +44,7 @@ type Node struct {
 	// Fatal receives the errors that would terminate a real process.
 	Fatal   chan error
 	oldLog  []fsm.Entry     // see WithOldLog
-	cluster fsm.Incarnation // what a real node has stored in its data directory; set by Crash
+	cluster fsm.ID          // what a real node has stored in its data directory; set by Crash
 	alive   context.Context // done when the node crashes
 	stop    context.CancelFunc
 	done    chan struct{}
@@ -118,7 +118,7 @@ func (c *Cluster) Crash(m *Node) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	require.NoError(c.t, m.Shutdown(ctx))
-	m.cluster = cmp.Or(m.cluster, m.View().Incarnation())
+	m.cluster = cmp.Or(m.cluster, m.View().ClusterID())
 	c.setReplica(m, nil, nil)
 }
 

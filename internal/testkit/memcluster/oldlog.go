@@ -10,7 +10,7 @@ import (
 // WithOldLog makes each node start from the log of an older release, which has reached the given
 // feature level and then put a key with the value "old". Pass the result to New or Run.
 func WithOldLog(level uint64, key string) func(*Node) {
-	genesis := fsm.Genesis{ClusterName: "test", Incarnation: fsm.Incarnation{1}, Settings: fsm.DefaultSettings()}
+	genesis := fsm.Genesis{ClusterName: "test", ClusterID: fsm.ID{1}, Settings: fsm.DefaultSettings()}
 	op := fsm.Op{Kind: fsm.Put, Key: []byte(key), Value: []byte("old")}
 	put := fsm.Command{Kind: fsm.Put, Op: op}
 	entries := []fsm.Entry{{Items: []fsm.Item{{Kind: fsm.ItemGenesis, Genesis: genesis}}}}

@@ -19,7 +19,7 @@ type peers struct {
 func (p peers) Records() []fsm.Node { return p.others.c.records() }
 func (p peers) InitialAuth() bool   { return p.self.InitialAuth }
 
-func (p peers) Cluster() fsm.Incarnation { return cmp.Or(p.self.cluster, p.self.View().Incarnation()) }
+func (p peers) Cluster() fsm.ID { return cmp.Or(p.self.cluster, p.self.View().ClusterID()) }
 
 func (peers) Verify(context.Context, string, string) error   { return nil }
 func (peers) Probe(context.Context, string) error            { return nil }

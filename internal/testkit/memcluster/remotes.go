@@ -103,7 +103,7 @@ func (r *remotes) CallFor(ctx context.Context, id string, m *kvoncev1.CallForReq
 	if err != nil {
 		return nil, err
 	}
-	cluster := k.View().Incarnation()
+	cluster := k.View().ClusterID()
 	m.Incarnation = cluster[:]
 	return s.Peer().CallFor(ctx, m)
 }
@@ -114,6 +114,6 @@ func (r *remotes) Process(ctx context.Context, id string, m *kvoncev1.ProcessKey
 	if err != nil {
 		return nil, err
 	}
-	cluster := k.View().Incarnation()
+	cluster := k.View().ClusterID()
 	return s.Peer().ProcessKeyed(ctx, &kvoncev1.ProcessKeyedRequest{Incarnation: cluster[:], Call: m.GetCall(), Identity: m.GetIdentity(), Caller: m.GetCaller()})
 }

@@ -32,21 +32,21 @@ func (r *Result) Response() (*Response, error) {
 	return DecodeResponse(r.Bytes)
 }
 
-// PoisonError reports an undecodable entry. Every node gets the same error and skips the entry.
-type PoisonError struct {
+// UndecodableEntryError reports an undecodable entry. Every node gets the same error and skips the entry.
+type UndecodableEntryError struct {
 	Index uint64
 	Err   error
 }
 
-func (e *PoisonError) Error() string {
+func (e *UndecodableEntryError) Error() string {
 	return fmt.Sprintf("cannot decode log entry %d: %v", e.Index, e.Err)
 }
 
 // Unwrap returns the decoding error.
-func (e *PoisonError) Unwrap() error { return e.Err }
+func (e *UndecodableEntryError) Unwrap() error { return e.Err }
 
 // Apply applies the log entry at index. It returns the results of the touches, followed by the
-// results of the items. A group produces one result per request. Any error is a [*PoisonError], in
+// results of the items. A group produces one result per request. Any error is a [*UndecodableEntryError], in
 // which case the entry has no effect and no results.
 func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	if s.workspace == nil {
@@ -56,7 +56,7 @@ func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	s.keys.clearMutations()
 	entry, err := DecodeEntry(data)
 	if err != nil {
-		return nil, &PoisonError{index, err}
+		return nil, &UndecodableEntryError{index, err}
 	}
 	s.beginEntry(entry)
 	results := s.applyKeepalivesAndItems(entry)
@@ -79,7 +79,7 @@ func (s *State) beginEntry(entry *Entry) {
 func (s *State) applyKeepalivesAndItems(entry *Entry) []Result {
 	a := applier{
 		state:   s,
-		at:      registry.Stamp{Time: s.time, Index: s.index, Term: s.term},
+		at:      registry.LogPosition{Time: s.time, Index: s.index, Term: s.term},
 		limits:  s.settings.limits(),
 		results: make([]Result, 0, entry.Results()),
 	}
@@ -103,7 +103,7 @@ func (s *State) advance(e *Entry) {
 // applier applies the touches and items of one log entry.
 type applier struct {
 	state *State
-	at    registry.Stamp // the entry's cluster time and log position
+	at    registry.LogPosition // the entry's cluster time and log position
 	// limits is derived from state.settings. Any command can change the settings, so it is derived
 	// again after each one.
 	limits  registry.Limits

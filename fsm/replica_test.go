@@ -218,10 +218,10 @@ func TestUndecodableEntryFailsIdenticallyOnAllReplicas(t *testing.T) {
 		require.Equal(t, ra, rb)
 		require.Equal(t, a.Digest(), b.Digest())
 		if errA != nil {
-			var poison *PoisonError
-			require.True(t, errors.As(errA, &poison))
+			var undecodable *UndecodableEntryError
+			require.True(t, errors.As(errA, &undecodable))
 			require.Equal(t, digest, a.Digest())
-			require.Equal(t, poison.Index, a.Index())
+			require.Equal(t, undecodable.Index, a.Index())
 		}
 	})
 }

@@ -33,9 +33,9 @@ func TestInitialQuotasAreCappedUntilFeatureLevel5(t *testing.T) {
 		initial, s := DefaultSettings(), New()
 		initial[setting] = 2 * limit
 		mustApply(t, s, &Entry{Items: []Item{{Kind: ItemGenesis, Genesis: Genesis{Settings: initial}}}})
-		require.False(t, s.Born(), "a released version rejects this genesis")
+		require.False(t, s.Initialized(), "a released version rejects this genesis")
 		mustApply(t, s, &Entry{Items: []Item{{Kind: ItemGenesis, Genesis: Genesis{Settings: initial.ForGenesis()}}}})
-		require.True(t, s.Born())
+		require.True(t, s.Initialized())
 
 		levelChange := func(current Settings, from, to uint64) Settings {
 			changes := append(initial.AddedBetween(from, to), initial.UncappedBetween(from, to, current)...)

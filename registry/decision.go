@@ -88,12 +88,12 @@ func limitExceeded(code Code, limit uint64) Decision {
 }
 
 // done is the decision for a successful registration, keep-alive or close.
-func done(at Stamp) Decision {
+func done(at LogPosition) Decision {
 	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term}
 }
 
-// Stamp is the time and log position of a decision.
-type Stamp struct {
+// LogPosition is the time and log position of a decision.
+type LogPosition struct {
 	Time        uint64 // cluster time in milliseconds
 	Index, Term uint64 // position of the log entry
 }

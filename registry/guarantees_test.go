@@ -9,10 +9,10 @@ import (
 
 func TestG1RequestTakesEffectOnce(t *testing.T) {
 	r, lim := New(), testLimits()
-	id := mustRegister(t, r, Stamp{0, 1, 1}, lim, "a")
+	id := mustRegister(t, r, LogPosition{0, 1, 1}, lim, "a")
 	cmd := &fakeCommand{fingerprint: fingerprintOf("x"), response: []byte("1")}
 	for i := range uint64(5) {
-		d := request(r, Stamp{i, 2 + i, 1}, lim, id, verifierOf("a"), 1, Progress{First: 1}, cmd)
+		d := request(r, LogPosition{i, 2 + i, 1}, lim, id, verifierOf("a"), 1, Progress{First: 1}, cmd)
 		require.Equal(t, Decision{Code: Done, Outcome: Applied, Replayed: i > 0, Bytes: []byte("1"), Index: 2, Term: 1}, d)
 		r = reload(t, r)
 	}
@@ -23,10 +23,10 @@ func TestG1RequestTakesEffectOnce(t *testing.T) {
 // client retries immediately.
 func TestG1DuplicateInSameEntryRunsOnce(t *testing.T) {
 	r, lim := New(), testLimits()
-	id := mustRegister(t, r, Stamp{0, 1, 1}, lim, "a")
+	id := mustRegister(t, r, LogPosition{0, 1, 1}, lim, "a")
 	cmd := &fakeCommand{fingerprint: fingerprintOf("x"), response: []byte("1")}
 	s, _ := r.Open(id, verifierOf("a"))
-	at := Stamp{0, 2, 1}
+	at := LogPosition{0, 2, 1}
 	require.False(t, s.Request(at, lim, 1, Progress{First: 1}, cmd).Replayed)
 	require.True(t, s.Request(at, lim, 1, Progress{First: 1}, cmd).Replayed)
 	require.Equal(t, Reused, s.Request(at, lim, 1, Progress{First: 1}, &fakeCommand{}).Code)
@@ -37,25 +37,25 @@ func TestG1DuplicateInSameEntryRunsOnce(t *testing.T) {
 
 func TestG3ResponseIsStoredUntilAcknowledged(t *testing.T) {
 	r, lim := New(), testLimits()
-	id, v := mustRegister(t, r, Stamp{0, 1, 1}, lim, "a"), verifierOf("a")
-	first := request(r, Stamp{0, 2, 1}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{response: []byte("first")})
+	id, v := mustRegister(t, r, LogPosition{0, 1, 1}, lim, "a"), verifierOf("a")
+	first := request(r, LogPosition{0, 2, 1}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{response: []byte("first")})
 	for seq := uint64(2); seq <= lim.Window; seq++ {
-		request(r, Stamp{0, seq + 1, 2}, lim, id, v, seq, Progress{First: 1}, &fakeCommand{response: []byte("later")})
+		request(r, LogPosition{0, seq + 1, 2}, lim, id, v, seq, Progress{First: 1}, &fakeCommand{response: []byte("later")})
 	}
 	first.Replayed = true
-	require.Equal(t, first, request(r, Stamp{90, 99, 3}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{}))
-	keepalive(r, Stamp{91, 100, 3}, id, v, Progress{First: 2})
-	require.Equal(t, Stale, request(r, Stamp{92, 101, 3}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{}).Code)
+	require.Equal(t, first, request(r, LogPosition{90, 99, 3}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{}))
+	keepalive(r, LogPosition{91, 100, 3}, id, v, Progress{First: 2})
+	require.Equal(t, Stale, request(r, LogPosition{92, 101, 3}, lim, id, v, 1, Progress{First: 1}, &fakeCommand{}).Code)
 }
 
 func TestG8UnknownClientIsNotRegisteredImplicitly(t *testing.T) {
 	r, lim := New(), testLimits()
 	before := r.Digest()
 	for _, id := range []uint64{0, 1, 2, math.MaxUint64} {
-		require.Equal(t, UnknownClient, request(r, Stamp{0, 1, 1}, lim, id, verifierOf("a"), 1, Progress{First: 1}, &fakeCommand{}).Code)
-		require.Equal(t, UnknownClient, cancel(r, Stamp{0, 1, 1}, id, verifierOf("a"), 1, Progress{First: 1}, Fingerprint{}).Code)
-		require.Equal(t, UnknownClient, keepalive(r, Stamp{0, 1, 1}, id, verifierOf("a"), Progress{First: 1}).Code)
-		require.Equal(t, UnknownClient, r.Close(Stamp{0, 1, 1}, id, verifierOf("a"), 1, true).Code)
+		require.Equal(t, UnknownClient, request(r, LogPosition{0, 1, 1}, lim, id, verifierOf("a"), 1, Progress{First: 1}, &fakeCommand{}).Code)
+		require.Equal(t, UnknownClient, cancel(r, LogPosition{0, 1, 1}, id, verifierOf("a"), 1, Progress{First: 1}, Fingerprint{}).Code)
+		require.Equal(t, UnknownClient, keepalive(r, LogPosition{0, 1, 1}, id, verifierOf("a"), Progress{First: 1}).Code)
+		require.Equal(t, UnknownClient, r.Close(LogPosition{0, 1, 1}, id, verifierOf("a"), 1, true).Code)
 	}
 	require.Equal(t, before, r.Digest())
 	require.Zero(t, r.Clients()+r.Tombstones()+r.Responses())
@@ -64,10 +64,10 @@ func TestG8UnknownClientIsNotRegisteredImplicitly(t *testing.T) {
 func TestG9FullRegistryDoesNotEvictClients(t *testing.T) {
 	r, lim := New(), testLimits()
 	for _, name := range []string{"a", "b", "c", "d"} {
-		mustRegister(t, r, Stamp{0, 1, 1}, lim, name)
+		mustRegister(t, r, LogPosition{0, 1, 1}, lim, name)
 	}
 	before := r.Digest()
-	d := r.Register(Stamp{99, 2, 1}, lim, Registration{Verifier: verifierOf("e")})
+	d := r.Register(LogPosition{99, 2, 1}, lim, Registration{Verifier: verifierOf("e")})
 	require.Equal(t, Decision{Code: ClientsFull, Outcome: Refused, Limit: 4, RetryAfter: 1}, d)
 	require.Equal(t, before, r.Digest())
 }

@@ -54,7 +54,7 @@ func (c *fakeCommand) checkSettled(t require.TestingT) {
 }
 
 // request applies one request as if it were the only one in a log entry.
-func request(r *Registry, at Stamp, lim Limits, id uint64, v Verifier, seq uint64, p Progress, cmd Command) Decision {
+func request(r *Registry, at LogPosition, lim Limits, id uint64, v Verifier, seq uint64, p Progress, cmd Command) Decision {
 	s, gone := r.Open(id, v)
 	if s == nil {
 		return r.Verdict(at, gone, id, seq, p.First)
@@ -64,7 +64,7 @@ func request(r *Registry, at Stamp, lim Limits, id uint64, v Verifier, seq uint6
 }
 
 // cancel cancels the request with the given sequence number.
-func cancel(r *Registry, at Stamp, id uint64, v Verifier, seq uint64, p Progress, f Fingerprint) Decision {
+func cancel(r *Registry, at LogPosition, id uint64, v Verifier, seq uint64, p Progress, f Fingerprint) Decision {
 	s, gone := r.Open(id, v)
 	if s == nil {
 		return r.Verdict(at, gone, id, seq, p.First)
@@ -74,7 +74,7 @@ func cancel(r *Registry, at Stamp, id uint64, v Verifier, seq uint64, p Progress
 }
 
 // keepalive applies a keep-alive.
-func keepalive(r *Registry, at Stamp, id uint64, v Verifier, p Progress) Decision {
+func keepalive(r *Registry, at LogPosition, id uint64, v Verifier, p Progress) Decision {
 	s, gone := r.Open(id, v)
 	if s == nil {
 		return gone
@@ -174,7 +174,7 @@ func checkTombstone(t require.TestingT, r *Registry, d *Tombstone) {
 }
 
 // mustRegister registers a client whose verifier is derived from text, and returns the client's ID.
-func mustRegister(t testing.TB, r *Registry, at Stamp, lim Limits, text string) uint64 {
+func mustRegister(t testing.TB, r *Registry, at LogPosition, lim Limits, text string) uint64 {
 	t.Helper()
 	d := r.Register(at, lim, Registration{Verifier: verifierOf(text)})
 	require.Equal(t, Done, d.Code)

@@ -89,7 +89,7 @@ func (w *world) step(t *rapid.T) {
 	w.compareStates(t)
 }
 
-func (w *world) at() Stamp { return Stamp{w.time, w.index, w.term} }
+func (w *world) at() LogPosition { return LogPosition{w.time, w.index, w.term} }
 
 // drawClient draws a client ID and a verifier, which is usually the correct one.
 func (w *world) drawClient(t *rapid.T) (uint64, Verifier) {

@@ -38,7 +38,7 @@ func (r *Registry) open(client *Client) *OpenClient {
 // Verdict returns the decision for one request after [Registry.Open] has failed with the given
 // rejection. For an expired client, it takes the outcome from the tombstone. The argument named
 // first is the first outstanding sequence number that the request carries.
-func (r *Registry) Verdict(at Stamp, rejection Decision, id, seq, first uint64) Decision {
+func (r *Registry) Verdict(at LogPosition, rejection Decision, id, seq, first uint64) Decision {
 	if !validRequest(seq, first) {
 		return refused(Invalid)
 	}

@@ -86,7 +86,7 @@ func (o *oracle) find(id uint64) *oracleClient {
 	return o.clients[id-1]
 }
 
-func (o *oracle) register(at Stamp, lim Limits, reg Registration) Decision {
+func (o *oracle) register(at LogPosition, lim Limits, reg Registration) Decision {
 	for _, c := range o.clients {
 		if c.life == purged || c.reg.Verifier != reg.Verifier {
 			continue
@@ -129,7 +129,7 @@ func (o *oracle) nextExpiry(now uint64) uint64 {
 
 // openClient applies rules 0 to 2: it validates the request, authenticates the client and records
 // its progress. It returns nil and a decision if the request is rejected.
-func (o *oracle) openClient(at Stamp, id uint64, v Verifier, seq uint64, p Progress) (*oracleClient, Decision) {
+func (o *oracle) openClient(at LogPosition, id uint64, v Verifier, seq uint64, p Progress) (*oracleClient, Decision) {
 	if seq == 0 || p.First == 0 || p.First > seq || seq >= 1<<63 {
 		return nil, Decision{Code: Invalid, Outcome: Refused}
 	}
@@ -156,7 +156,7 @@ func (c *oracleClient) verdict(seq uint64) Outcome {
 	return NotApplied
 }
 
-func (c *oracleClient) progress(at Stamp, p Progress) {
+func (c *oracleClient) progress(at LogPosition, p Progress) {
 	c.active = at.Time
 	c.first = max(c.first, p.First)
 	for seq, a := range c.decided {
@@ -204,7 +204,7 @@ func (c *oracleClient) next() uint64 {
 	return n
 }
 
-func (o *oracle) request(at Stamp, lim Limits, id uint64, v Verifier, seq uint64, p Progress, cmd *fakeCommand) Decision {
+func (o *oracle) request(at LogPosition, lim Limits, id uint64, v Verifier, seq uint64, p Progress, cmd *fakeCommand) Decision {
 	c, d := o.openClient(at, id, v, seq, p)
 	if c == nil {
 		return d
@@ -233,7 +233,7 @@ func (o *oracle) request(at Stamp, lim Limits, id uint64, v Verifier, seq uint64
 	return a.first
 }
 
-func (o *oracle) cancel(at Stamp, id uint64, v Verifier, seq uint64, p Progress, f Fingerprint) Decision {
+func (o *oracle) cancel(at LogPosition, id uint64, v Verifier, seq uint64, p Progress, f Fingerprint) Decision {
 	c, d := o.openClient(at, id, v, seq, p)
 	if c == nil {
 		return d
@@ -245,7 +245,7 @@ func (o *oracle) cancel(at Stamp, id uint64, v Verifier, seq uint64, p Progress,
 	return c.decided[seq].first
 }
 
-func (o *oracle) keepalive(at Stamp, id uint64, v Verifier, p Progress) Decision {
+func (o *oracle) keepalive(at LogPosition, id uint64, v Verifier, p Progress) Decision {
 	c := o.find(id)
 	switch {
 	case c == nil || c.life == purged:
@@ -261,7 +261,7 @@ func (o *oracle) keepalive(at Stamp, id uint64, v Verifier, p Progress) Decision
 	return Decision{Code: Done, Outcome: Applied, Index: at.Index, Term: at.Term}
 }
 
-func (o *oracle) close(at Stamp, id uint64, v Verifier, first uint64, unresolved bool) Decision {
+func (o *oracle) close(at LogPosition, id uint64, v Verifier, first uint64, unresolved bool) Decision {
 	c, d := o.openClient(at, id, v, first, Progress{First: first})
 	if c == nil {
 		if d.Code == Expired {

@@ -19,7 +19,7 @@ type Progress struct {
 type Range struct{ Low, High uint64 }
 
 // Keepalive records a keep-alive and the client's progress.
-func (o *OpenClient) Keepalive(at Stamp, progress Progress) Decision {
+func (o *OpenClient) Keepalive(at LogPosition, progress Progress) Decision {
 	if !validSequence(progress.First) {
 		return refused(Invalid)
 	}
@@ -29,7 +29,7 @@ func (o *OpenClient) Keepalive(at Stamp, progress Progress) Decision {
 }
 
 // recordActivity restarts the client's TTL.
-func (o *OpenClient) recordActivity(at Stamp) { o.current.LastActive = at.Time }
+func (o *OpenClient) recordActivity(at LogPosition) { o.current.LastActive = at.Time }
 
 // acknowledge applies a client's acknowledgements. A delayed request can carry outdated ones, which
 // change nothing.

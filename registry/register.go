@@ -22,7 +22,7 @@ type Registration struct {
 // tombstone is rejected, because the sender has lost track of its own identity. Limits are checked
 // last, so that changing a limit cannot cause the retry of a successful registration to be
 // rejected.
-func (r *Registry) Register(at Stamp, limits Limits, registration Registration) Decision {
+func (r *Registry) Register(at LogPosition, limits Limits, registration Registration) Decision {
 	if owner, isKnown := r.verifiers.Get(verifierRef{verifier: registration.Verifier}); isKnown {
 		return r.registerAgain(at, owner.id, registration)
 	}
@@ -73,7 +73,7 @@ func (r *Registry) addClient(client *Client) {
 
 // registerAgain decides a registration whose verifier belongs to the client or tombstone with the
 // given ID.
-func (r *Registry) registerAgain(at Stamp, id uint64, registration Registration) Decision {
+func (r *Registry) registerAgain(at LogPosition, id uint64, registration Registration) Decision {
 	client, isRegistered := r.clients.Get(id)
 	if !isRegistered || !registration.isRetryFor(client) {
 		return refused(VerifierUsed)
@@ -98,7 +98,7 @@ func (reg *Registration) isRetryFor(client *Client) bool {
 }
 
 // untilNextExpiry returns the cluster time that must pass before an expiry can free a slot.
-func (r *Registry) untilNextExpiry(at Stamp) uint64 {
+func (r *Registry) untilNextExpiry(at LogPosition) uint64 {
 	earliest, ok := r.clientsByDeadline.Min()
 	if !ok || earliest.time < at.Time {
 		return 0
@@ -112,7 +112,7 @@ func (r *Registry) untilNextExpiry(at Stamp) uint64 {
 // Close leaves a tombstone if unresolved is true, or if the client has stored responses at or above
 // that number. Otherwise it leaves no record. Even without a record, a delayed request cannot be
 // executed, because client IDs are never reused.
-func (r *Registry) Close(at Stamp, id uint64, verifier Verifier, first uint64, unresolved bool) Decision {
+func (r *Registry) Close(at LogPosition, id uint64, verifier Verifier, first uint64, unresolved bool) Decision {
 	if !validSequence(first) {
 		return refused(Invalid)
 	}

@@ -17,7 +17,7 @@ type Command interface {
 // Request executes a request at most once. In order, it validates the sequence numbers, records
 // activity and progress, rejects an acknowledged request, replays a stored response, checks the
 // window, checks ordering, and runs the command.
-func (o *OpenClient) Request(at Stamp, limits Limits, seq uint64, progress Progress, command Command) Decision {
+func (o *OpenClient) Request(at LogPosition, limits Limits, seq uint64, progress Progress, command Command) Decision {
 	if !validRequest(seq, progress.First) {
 		return refused(Invalid)
 	}
@@ -37,7 +37,7 @@ func (o *OpenClient) Request(at Stamp, limits Limits, seq uint64, progress Progr
 // Cancel makes the outcome of a request final. It replays the stored response if there is one, and
 // otherwise prevents the request from ever running. Quotas and ordering do not apply to a
 // cancellation.
-func (o *OpenClient) Cancel(at Stamp, seq uint64, progress Progress, fingerprint Fingerprint) Decision {
+func (o *OpenClient) Cancel(at LogPosition, seq uint64, progress Progress, fingerprint Fingerprint) Decision {
 	if !validRequest(seq, progress.First) {
 		return refused(Invalid)
 	}
@@ -63,7 +63,7 @@ func validRequest(seq, first uint64) bool {
 // decideWithoutRunning handles the requests that must not be evaluated: those already acknowledged,
 // those with a stored response, and those beyond the window. It reports whether one of these cases
 // applies.
-func (o *OpenClient) decideWithoutRunning(at Stamp, seq uint64, fingerprint Fingerprint) (Decision, bool) {
+func (o *OpenClient) decideWithoutRunning(at LogPosition, seq uint64, fingerprint Fingerprint) (Decision, bool) {
 	if seq < o.current.First { // Its response has been deleted, so only the client knows the outcome.
 		return Decision{Code: Stale, Outcome: Unknown, Index: at.Index, Term: at.Term}, true
 	}
@@ -81,7 +81,7 @@ func (o *OpenClient) decideWithoutRunning(at Stamp, seq uint64, fingerprint Fing
 //
 // Limits are checked here, after the duplicate check, so that lowering a limit cannot cause the
 // retry of an executed request to be rejected.
-func (o *OpenClient) run(at Stamp, limits Limits, seq uint64, command Command) Decision {
+func (o *OpenClient) run(at LogPosition, limits Limits, seq uint64, command Command) Decision {
 	outcome, encodedResponse := command.Evaluate()
 	response := o.newResponse(at, seq, command.Fingerprint())
 	response.kind = executed
@@ -110,7 +110,7 @@ func (o *OpenClient) run(at Stamp, limits Limits, seq uint64, command Command) D
 }
 
 // newResponse returns a response that identifies its request. The caller adds the result.
-func (o *OpenClient) newResponse(at Stamp, seq uint64, fingerprint Fingerprint) *storedResponse {
+func (o *OpenClient) newResponse(at LogPosition, seq uint64, fingerprint Fingerprint) *storedResponse {
 	return &storedResponse{client: o.current.ID, seq: seq, fingerprint: fingerprint, index: at.Index, term: at.Term}
 }
 

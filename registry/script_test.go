@@ -72,7 +72,7 @@ func (s *script) dispatch(t *testing.T, td *datadriven.TestData) string {
 		return s.tick(t, td)
 	}
 	s.index++
-	at := Stamp{s.time, s.index, s.term}
+	at := LogPosition{s.time, s.index, s.term}
 	switch td.Cmd {
 	case "register":
 		a := s.args(t, td)

@@ -42,9 +42,9 @@ func TestInitialAuthCreatesRootWithoutAToken(t *testing.T) {
 
 // awaitGenesis returns the first leader once it has applied the genesis entry, and nothing later.
 func awaitGenesis(t *testing.T, c *Cluster) *Node {
-	born := func(m *Node) bool { return m.View().Born() }
-	require.Eventually(t, func() bool { return slices.ContainsFunc(c.Nodes, born) }, time.Minute, time.Millisecond)
-	first := c.Nodes[slices.IndexFunc(c.Nodes, born)]
+	initialized := func(m *Node) bool { return m.View().Initialized() }
+	require.Eventually(t, func() bool { return slices.ContainsFunc(c.Nodes, initialized) }, time.Minute, time.Millisecond)
+	first := c.Nodes[slices.IndexFunc(c.Nodes, initialized)]
 	require.False(t, first.View().CanServe())
 	return first
 }

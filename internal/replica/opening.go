@@ -27,7 +27,7 @@ func (l *leadership) commitOpeningEntries(ctx context.Context) error {
 
 // commitGenesis commits the first entry of a new cluster.
 func (l *leadership) commitGenesis(ctx context.Context) error {
-	if l.machine.View().Born() {
+	if l.machine.View().Initialized() {
 		return nil
 	}
 	genesis := l.genesis

@@ -188,7 +188,7 @@ func TestLivenessSurvivesLostQuorumAndReplay(t *testing.T) {
 		l.BlockApply(slow.Done())
 		require.Eventually(t, func() bool { return l.Stats().CommitIndex > 0 }, time.Minute, 100*time.Millisecond)
 		requireStaysLive(t, l)
-		require.False(t, l.View().Born(), "the replay is still running")
+		require.False(t, l.View().Initialized(), "the replay is still running")
 	})
 }
 

@@ -28,7 +28,7 @@ func TestSlowJoinIsNotMistakenForRemoval(t *testing.T) {
 		c.Start(m)
 		defer c.Crash(m)
 		require.NoError(t, l.AddMember(timeoutCtx(t), m.ID, m.ID))
-		require.Eventually(t, func() bool { return m.View().Born() }, time.Minute, time.Millisecond)
+		require.Eventually(t, func() bool { return m.View().Initialized() }, time.Minute, time.Millisecond)
 		c.Isolate(m)
 		<-time.After(time.Minute)
 		require.Len(t, m.Members().Servers, 1)
@@ -52,7 +52,7 @@ func TestNodeThatWasNeverAMemberCanStillBeAdded(t *testing.T) {
 		c.Start(m)
 		defer c.Crash(m)
 		require.NoError(t, l.AddMember(timeoutCtx(t), m.ID, m.ID))
-		require.Eventually(t, func() bool { return m.View().Born() }, time.Minute, time.Millisecond)
+		require.Eventually(t, func() bool { return m.View().Initialized() }, time.Minute, time.Millisecond)
 		c.Isolate(m)
 		require.NoError(t, l.RemoveMember(timeoutCtx(t), m.ID))
 		c.Restart(l) // This ends Raft's last attempt to replicate to the node.

@@ -74,7 +74,7 @@ func New(c Config) *Shipper {
 // for at most flushTimeout. The replica's stores must stay open until Run returns.
 func (s *Shipper) Run(ctx context.Context, r *replica.Replica, members *Members) {
 	s.members = members
-	for !r.View().Born() { // until then, the cluster has no ID
+	for !r.View().Initialized() { // until then, the cluster has no ID
 		if !sleep(ctx, pollInterval) {
 			return
 		}

@@ -429,7 +429,7 @@ func (s *simulation) replaceNode(n *simulatedNode) {
 
 // replaceCluster starts a new cluster from one node's state, by either recovery or restore.
 func (s *simulation) replaceCluster(n *simulatedNode) {
-	if !n.state.Born() || s.random.IntN(6) > 0 {
+	if !n.state.Initialized() || s.random.IntN(6) > 0 {
 		return
 	}
 	first, id := &simulatedNode{fs: n.fs, dir: n.dir + "+"}, fsm.ID{2, byte(len(n.dir))}

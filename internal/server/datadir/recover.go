@@ -138,7 +138,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !stored.State.Born() {
+	if !stored.State.Initialized() {
 		return nil, errNoState
 	}
 	if err := o.verifyArchive(stores.Archive, stored.State); err != nil {

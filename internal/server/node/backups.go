@@ -81,7 +81,7 @@ func (n *Node) scheduleBackups(ctx context.Context) {
 	}
 	for tick := time.Tick(backupCheckInterval); nextTick(ctx, tick); {
 		k, now := n.replica.Load(), time.Now()
-		if !k.View().Born() {
+		if !k.View().Initialized() {
 			continue
 		}
 		store := &backup.Store{Dir: c.Dir, Cluster: k.View().ClusterID(), Keep: c.Keep}

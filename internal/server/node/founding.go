@@ -101,7 +101,7 @@ func (n *Node) watchFounding(ctx context.Context, store objectstore.Store, deadl
 		}
 		if k := n.replica.Load(); k == nil { // afterwards, watchHealth logs the warnings
 			logged.report(n.log, n.foundingWarnings(), time.Now())
-		} else if err == nil && k.View().Born() && len(n.foundingWarnings()) == 0 {
+		} else if err == nil && k.View().Initialized() && len(n.foundingWarnings()) == 0 {
 			return
 		}
 		interval := foundedInterval
@@ -122,7 +122,7 @@ func (n *Node) foundingWarnings() []health.Warning {
 		own = fmt.Sprintf("%x", k.View().ClusterID())
 	}
 	others := n.founding.others(own)
-	if len(others) == 0 || (k != nil && !k.View().Born()) {
+	if len(others) == 0 || (k != nil && !k.View().Initialized()) {
 		return nil
 	}
 	evidence := fmt.Sprintf("--backup-to holds a cluster with the same name (%s)", strings.Join(others, ", "))

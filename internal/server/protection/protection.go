@@ -40,7 +40,7 @@ var defaultPolicy = Policy{Rules: &access.Rules{}}
 
 // Of returns the policy of a state.
 func Of(s *fsm.State) Policy {
-	if !s.Born() {
+	if !s.Initialized() {
 		return defaultPolicy
 	}
 	settings := s.Settings()

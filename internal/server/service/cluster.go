@@ -29,7 +29,7 @@ func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
 	}
 	w.Leader = q.replica.Leader()
 	view := q.replica.View()
-	if !view.Born() {
+	if !view.Initialized() {
 		return w
 	}
 	clusterID := view.ClusterID()

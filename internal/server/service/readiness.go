@@ -86,7 +86,7 @@ func (q *requestHandler) checks(caughtUp bool, leader *kvoncev1.Leader) []Check 
 func (q *requestHandler) levelCheck(view *fsm.State, caughtUp bool) Check {
 	detail := fmt.Sprintf("feature level %d", view.Level())
 	switch {
-	case !caughtUp || !view.Born():
+	case !caughtUp || !view.Initialized():
 	case !view.CanServe():
 		return Check{"level", false, fmt.Sprintf("%s, but this version serves only from level %d; "+
 			"upgrade the other members, or release their --hold-feature-level", detail, fsm.MinServingLevel)}

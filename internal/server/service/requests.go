@@ -104,7 +104,7 @@ func (q *requestHandler) rejection(err error) *kvoncev1.Response {
 	if out.Outcome == kvoncev1.Outcome_REFUSED {
 		out.Leader = leader
 	}
-	if v := q.replica.View(); v.Born() {
+	if v := q.replica.View(); v.Initialized() {
 		out.ClusterTimeMs = v.Time()
 	}
 	return out

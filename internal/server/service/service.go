@@ -76,7 +76,7 @@ func (s *Service) MetricsClosed() bool { return s.policy().ClosedMetrics }
 // started yet.
 func (s *Service) MaxRequestBytes() uint64 {
 	settings := fsm.DefaultSettings()
-	if q := s.started.Load(); q != nil && q.replica.View().Born() {
+	if q := s.started.Load(); q != nil && q.replica.View().Initialized() {
 		settings = q.replica.View().Settings()
 	}
 	return settings[fsm.MaxRequestBytes]

@@ -68,7 +68,7 @@ func (q *requestHandler) describe(out *kvoncev1.StatusResponse, disk health.Disk
 
 func describeState(out *kvoncev1.StatusResponse, view *fsm.State) {
 	r := view.Registry()
-	if view.Born() {
+	if view.Initialized() {
 		clusterID := view.ClusterID()
 		out.Incarnation = clusterID[:]
 	}

@@ -35,7 +35,7 @@ func (w *clockWorld) tick(ahead uint64) {
 
 func (w *clockWorld) begin(ahead uint64, key string) *Response {
 	c := messageCall(inbox.Begin, key, "")
-	c.Owner[1], c.Lease, c.External, c.Span = byte(w.s.index), w.lease, true, w.span
+	c.Owner[1], c.Lease, c.External, c.IdempotencyWindow = byte(w.s.index), w.lease, true, w.span
 	return w.lead(ahead, message(c))
 }
 

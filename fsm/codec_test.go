@@ -32,7 +32,7 @@ func entryWithAllItems() *Entry {
 			{Kind: Increment, Key: []byte("k"), Delta: -1}, {Kind: Append, Key: []byte("k"), Value: []byte("v")}},
 		Else: []Op{{Kind: Get, Key: []byte("k")}, {Kind: ReadRange, Key: []byte("a"), End: []byte("b"), Limit: 3, KeysOnly: true}}}}
 	begin := messageCall(inbox.Begin, "order-1", "usd-100")
-	begin.External, begin.Span, begin.Lease, begin.Entity, begin.Sequence = true, hour, minute, "account", 7
+	begin.External, begin.IdempotencyWindow, begin.Lease, begin.Entity, begin.Sequence = true, hour, minute, "account", 7
 	return &Entry{Time: 1, Wall: 2, Keepalives: []Keepalive{{Client: 7, Verifier: v, Progress: p}}, Items: []Item{
 		{Kind: ItemGroup, Group: Group{Client: 7, Verifier: v, Requests: []Request{
 			{Seq: 9, Progress: p, Salt: []byte("saltsalt"), Command: txn.Encode()},

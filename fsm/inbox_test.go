@@ -159,8 +159,8 @@ func TestG4DuplicateIsDetectedAfterLimitsAreLowered(t *testing.T) {
 // Expired items of all kinds are removed in (deadline, kind) order and share one removal budget.
 func TestExpiredItemsAreRemovedInDeadlineAndKindOrder(t *testing.T) {
 	w := newWorld(t, Change{RemovalsPerEntry, 1}, Change{ClientTTLMin, 1000}, Change{ClientTTL, 1000}, Change{InboxLease, 1000}, Change{TombstoneSpan, hour})
-	spans := inbox.Call{Kind: inbox.SetConsumer, Declared: true, Spans: inbox.Spans{Retention: 1000, ResultRetention: 1000, EntityRetention: 1000}}
-	w.status(message(spans))
+	periods := inbox.Call{Kind: inbox.SetConsumer, Declared: true, Periods: inbox.RetentionPeriods{Retention: 1000, ResultRetention: 1000, EntityRetention: 1000}}
+	w.status(message(periods))
 	done, external := messageCall(inbox.Process, "done", "x"), messageCall(inbox.Begin, "external", "x")
 	done.Entity, external.External = "e", true
 	w.status(message(done))
@@ -212,7 +212,7 @@ func TestClusterTimeAdvancesUntilUncertainMessageIsResolvable(t *testing.T) {
 func TestOutOfRangeWallTimeDoesNotBreakSnapshots(t *testing.T) {
 	s := stateWithLowLimits(t)
 	begin := messageCall(inbox.Begin, "m", "x")
-	begin.External, begin.Span = true, 4000
+	begin.External, begin.IdempotencyWindow = true, 4000
 	mustApply(t, s, &Entry{Wall: 1<<64 - 1, Items: []Item{{Kind: ItemUnregistered, Command: message(begin).Encode()}}})
 	require.Equal(t, uint64(1), s.inbox.Stats().InProgress)
 	require.Equal(t, s.Digest(), restored(t, snapshotOf(t, s)).Digest())

@@ -102,7 +102,7 @@ func (w *transcript) recordInboxCalls() {
 	call := func(c inbox.Call) { w.expect(NoFailure, nil, message(c)) }
 	begin := func(key string, span uint64) (inbox.Key, uint64) {
 		c := messageCall(inbox.Begin, key, "x")
-		c.External, c.Span = span > 0, span
+		c.External, c.IdempotencyWindow = span > 0, span
 		return c.Key, w.expect(NoFailure, nil, message(c)).Inbox.Fence
 	}
 	process(NoFailure, "done")

@@ -120,7 +120,7 @@ func (w *transcript) recordCorrection() {
 
 func (w *transcript) recordLeases() {
 	first, next := messageCall(inbox.Begin, "first", "x"), messageCall(inbox.Process, "next", "x")
-	first.External, first.Span, first.Lease, first.Alone = true, day, second, true
+	first.External, first.IdempotencyWindow, first.Lease, first.Alone = true, day, second, true
 	first.Entity, first.Sequence, next.Entity, next.Sequence = "parcel", 1, "parcel", 2
 	w.expectStatus(inbox.Granted, first)
 	w.expectStatus(inbox.InProgressMessage, next)
@@ -171,7 +171,7 @@ func (w *transcript) recordExpiryTurns() {
 // recordClockMark applies an entry from a leader whose clock is a day ahead, and then undoes that.
 func (w *transcript) recordClockMark() {
 	begin := messageCall(inbox.Begin, "ahead", "x")
-	begin.External, begin.Span = true, hour
+	begin.External, begin.IdempotencyWindow = true, hour
 	w.recordAt(year2026+w.time+day, &Entry{Items: []Item{unregisteredItem(message(begin))}})
 	w.time = w.s.Time()
 	w.recordSnapshot()

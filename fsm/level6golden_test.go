@@ -13,8 +13,8 @@ func TestLevel6MatchesGoldenFile(t *testing.T) {
 	w := &transcript{world: newWorld(t)}
 	w.record(&Entry{NewLevel: 6})
 	w.set(Change{InboxRetention, second}, Change{RemovalsPerEntry, 1})
-	for _, periods := range []inbox.Spans{{Retention: day, EntityRetention: 2 * day}, {ResultRetention: second}} {
-		w.expect(NoFailure, nil, message(inbox.Call{Kind: inbox.SetConsumer, Declared: true, Spans: periods}))
+	for _, periods := range []inbox.RetentionPeriods{{Retention: day, EntityRetention: 2 * day}, {ResultRetention: second}} {
+		w.expect(NoFailure, nil, message(inbox.Call{Kind: inbox.SetConsumer, Declared: true, Periods: periods}))
 	}
 	w.recordIntents()
 	w.recordImports()

@@ -116,7 +116,7 @@ func call(t *rapid.T) inbox.Call {
 		c.Verdict = inbox.Verdict(rapid.IntRange(1, 3).Draw(t, "verdict"))
 	case inbox.SetConsumer:
 		if c.Declared = rapid.Bool().Draw(t, "declared"); c.Declared {
-			c.Spans.Retention = rapid.Uint64Range(1000, 5000).Draw(t, "retention")
+			c.Periods.Retention = rapid.Uint64Range(1000, 5000).Draw(t, "retention")
 		}
 	case inbox.Redrive:
 		c.NewMessage, c.RedriveKey = "p", "r"
@@ -129,7 +129,7 @@ func call(t *rapid.T) inbox.Call {
 		c.Owner[0], c.External = byte(id(t)), rapid.Bool().Draw(t, "external")
 	}
 	if c.External {
-		c.Span = rapid.SampledFrom([]uint64{0, 4000}).Draw(t, "span")
+		c.IdempotencyWindow = rapid.SampledFrom([]uint64{0, 4000}).Draw(t, "span")
 	}
 	if kind <= inbox.Begin || (kind >= inbox.Redrive && kind <= inbox.Attach) || kind == inbox.Retry {
 		c.Fingerprint = rapid.SampledFrom([]string{"x", "x", "x", "y"}).Draw(t, "content")

@@ -37,14 +37,14 @@ func TestOmittedRedeliveryHorizonIsKeptAtLevel3AndAbove(t *testing.T) {
 	for level, want := range map[uint64]Failure{2: NoFailure, 3: InboxFailure + Failure(inbox.RetentionTooShort)} {
 		w := newWorld(t)
 		w.apply(&Entry{NewLevel: level})
-		declare := func(s inbox.Spans) Failure {
-			return w.run(message(inbox.Call{Kind: inbox.SetConsumer, Declared: true, Spans: s})).Failure
+		declare := func(s inbox.RetentionPeriods) Failure {
+			return w.run(message(inbox.Call{Kind: inbox.SetConsumer, Declared: true, Periods: s})).Failure
 		}
-		require.Zero(t, declare(inbox.Spans{Retention: day, Horizon: hour}))
-		require.Zero(t, declare(inbox.Spans{Retention: 2 * day}))
-		require.Equal(t, want, declare(inbox.Spans{Retention: 720}))
-		require.Equal(t, want, declare(inbox.Spans{Retention: day, EntityRetention: 720}))
-		require.Zero(t, declare(inbox.Spans{Retention: 720, Horizon: 100}))
+		require.Zero(t, declare(inbox.RetentionPeriods{Retention: day, Horizon: hour}))
+		require.Zero(t, declare(inbox.RetentionPeriods{Retention: 2 * day}))
+		require.Equal(t, want, declare(inbox.RetentionPeriods{Retention: 720}))
+		require.Equal(t, want, declare(inbox.RetentionPeriods{Retention: day, EntityRetention: 720}))
+		require.Zero(t, declare(inbox.RetentionPeriods{Retention: 720, Horizon: 100}))
 	}
 }
 
@@ -70,7 +70,7 @@ func TestOmittedPeriodShortensNothingFromLevel6(t *testing.T) {
 			}
 			declare := func(d days) days {
 				return set(inbox.Call{Declared: true,
-					Spans: inbox.Spans{Retention: d.keys * day, EntityRetention: d.entities * day, ResultRetention: hour}})
+					Periods: inbox.RetentionPeriods{Retention: d.keys * day, EntityRetention: d.entities * day, ResultRetention: hour}})
 			}
 			w.run(message(messageCall(inbox.Process, "m", "x"))) // A reset would remove an empty consumer.
 			declare(x.first)
@@ -84,9 +84,9 @@ func (w *world) setInboxRetention(retention uint64) {
 	require.Zero(w.t, w.run(&Command{Kind: SetSettings, Changes: []Change{{InboxRetention, retention}}}).Failure)
 }
 
-func (w *world) periodsOf(consumer string) inbox.Spans {
+func (w *world) periodsOf(consumer string) inbox.RetentionPeriods {
 	c, _ := w.s.Inbox().Consumer(inbox.ConsumerKey{Name: consumer})
-	return c.Spans
+	return c.RetentionPeriods
 }
 
 func TestUndeclaredConsumerFollowsARaisedRetentionFromLevel8(t *testing.T) {
@@ -105,14 +105,14 @@ func TestChangeToLevel8AppliesAnEarlierRaiseOfTheRetention(t *testing.T) {
 	w.run(message(messageCall(inbox.Process, "m", "x")))
 	w.setInboxRetention(30 * day)
 	w.apply(&Entry{NewLevel: 8})
-	want := inbox.Spans{Retention: 30 * day, ResultRetention: 30 * day, EntityRetention: 30 * day}
+	want := inbox.RetentionPeriods{Retention: 30 * day, ResultRetention: 30 * day, EntityRetention: 30 * day}
 	require.Equal(t, want, w.periodsOf("payments"))
 }
 
 func TestDefaultRetentionShortensNoConsumerAndChangesNoDeclaredOne(t *testing.T) {
 	w := worldAt(t, 8)
 	w.run(message(messageCall(inbox.Process, "m", "x")))
-	declaration := inbox.Call{Kind: inbox.SetConsumer, Declared: true, Spans: inbox.Spans{Retention: day}}
+	declaration := inbox.Call{Kind: inbox.SetConsumer, Declared: true, Periods: inbox.RetentionPeriods{Retention: day}}
 	declaration.Name = "declared"
 	w.run(message(declaration))
 	request := messageCall(inbox.Process, "key", "x")

@@ -300,7 +300,7 @@ func (s *Settings) limits() registry.Limits {
 		MaxClients: s[MaxClients], MaxUserClients: s[MaxClientsPerUser], Window: s[Window],
 		DefaultTTL: s[ClientTTL], MinTTL: s[ClientTTLMin], MaxTTL: s[ClientTTLMax],
 		ClientResponseBytes: s[ClientAnswerBytes], TotalResponseBytes: s[TotalAnswerBytes],
-		TombstoneSpan: s[TombstoneSpan], MaxTombstones: s[MaxTombstones],
+		TombstoneRetention: s[TombstoneSpan], MaxTombstones: s[MaxTombstones],
 	}
 }
 

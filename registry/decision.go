@@ -111,8 +111,8 @@ type Limits struct {
 	DefaultTTL, MinTTL, MaxTTL uint64
 	// ClientResponseBytes and TotalResponseBytes limit the stored responses per client and in total.
 	ClientResponseBytes, TotalResponseBytes uint64
-	// TombstoneSpan is the tombstone retention in milliseconds of cluster time.
-	TombstoneSpan uint64
+	// TombstoneRetention is the tombstone retention in milliseconds of cluster time.
+	TombstoneRetention uint64
 	// MaxTombstones is the maximum number of tombstones. The oldest are evicted first.
 	MaxTombstones uint64
 }

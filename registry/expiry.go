@@ -31,7 +31,7 @@ func (r *Registry) NextClientDue() (Due, bool) {
 // NextTombstoneDue is like NextDue, but ignores clients.
 func (r *Registry) NextTombstoneDue(limits Limits) (Due, bool) {
 	oldest, ok := r.tombstonesByAge.Min()
-	return Due{Deadline: oldest.time + limits.TombstoneSpan, Kind: KindTombstone, ID: oldest.id}, ok
+	return Due{Deadline: oldest.time + limits.TombstoneRetention, Kind: KindTombstone, ID: oldest.id}, ok
 }
 
 // before reports whether item a is removed earlier than item b.

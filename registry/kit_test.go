@@ -13,7 +13,7 @@ import (
 // testLimits returns limits that are small enough for hand-written tests to reach.
 func testLimits() Limits {
 	return Limits{MaxClients: 4, Window: 8, DefaultTTL: 100, MinTTL: 10, MaxTTL: 1000,
-		ClientResponseBytes: 4096, TotalResponseBytes: 16384, TombstoneSpan: 500, MaxTombstones: 4}
+		ClientResponseBytes: 4096, TotalResponseBytes: 16384, TombstoneRetention: 500, MaxTombstones: 4}
 }
 
 // verifierOf returns a distinct verifier for each text.

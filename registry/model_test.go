@@ -27,7 +27,7 @@ func TestG1G3G4RegistryMatchesReferenceModel(t *testing.T) {
 	slow.Cover(t, 8, unseen, func() {
 		rapid.Check(t, func(t *rapid.T) {
 			w := &world{r: New(), o: &oracle{}, lim: testLimits(), term: 1, effects: map[responseKey]int{}, seen: seen}
-			w.lim.ClientResponseBytes, w.lim.TotalResponseBytes, w.lim.TombstoneSpan = 600, 1000, 60
+			w.lim.ClientResponseBytes, w.lim.TotalResponseBytes, w.lim.TombstoneRetention = 600, 1000, 60
 			for range rollDie(t, 300, "calls") {
 				w.step(t)
 			}

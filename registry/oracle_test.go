@@ -310,7 +310,7 @@ func (o *oracle) tick(lim Limits, now, budget uint64) {
 // due returns the (deadline, kind, ID) expiry key of the client or its tombstone.
 func (c *oracleClient) due(lim Limits) []uint64 {
 	if c.life == tombstoned {
-		return []uint64{c.since + lim.TombstoneSpan, KindTombstone, c.id}
+		return []uint64{c.since + lim.TombstoneRetention, KindTombstone, c.id}
 	}
 	return []uint64{c.active + c.ttl, KindClient, c.id}
 }

@@ -187,7 +187,7 @@ func ranges(t *testing.T, texts []string) (out []Range) {
 func (s *script) limits(t *testing.T, td *datadriven.TestData) string {
 	fields := map[string]*uint64{"clients": &s.lim.MaxClients, "window": &s.lim.Window, "default-ttl": &s.lim.DefaultTTL,
 		"min-ttl": &s.lim.MinTTL, "max-ttl": &s.lim.MaxTTL, "client-bytes": &s.lim.ClientResponseBytes,
-		"total-bytes": &s.lim.TotalResponseBytes, "span": &s.lim.TombstoneSpan, "tombstones": &s.lim.MaxTombstones}
+		"total-bytes": &s.lim.TotalResponseBytes, "span": &s.lim.TombstoneRetention, "tombstones": &s.lim.MaxTombstones}
 	for _, arg := range td.CmdArgs {
 		require.Contains(t, fields, arg.Key, td.Pos)
 		*fields[arg.Key] = number(t, arg.Vals[0])

@@ -61,7 +61,7 @@ func (d dataset) emptyState() (*fsm.State, error) {
 	declarations := fsm.Entry{NewLevel: cmp.Or(d.level, fsm.FeatureLevel)}
 	for i := range consumers {
 		call := inbox.Call{Kind: inbox.SetConsumer, Declared: true}
-		call.Name, call.Spans.Retention = consumerName(i), uint64(idleRetention.Milliseconds())
+		call.Name, call.Periods.Retention = consumerName(i), uint64(idleRetention.Milliseconds())
 		command := fsm.Command{Kind: fsm.Kind(call.Kind), Inbox: &call}
 		declarations.Items = append(declarations.Items, fsm.Item{Kind: fsm.ItemUnregistered, Command: command.Encode()})
 	}

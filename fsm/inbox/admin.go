@@ -55,10 +55,10 @@ func (x *call) setConsumer() Decision {
 	if !known && uint64(x.b.consumers.Len()) >= x.lim.Consumers {
 		return reject(&Problem{Full, x.lim.Consumers, "inbox_consumers"})
 	}
-	next := &Consumer{ConsumerKey: x.ConsumerKey, Declared: x.Declared, Spans: x.lim.defaultSpans(x.Scope)}
+	next := &Consumer{ConsumerKey: x.ConsumerKey, Declared: x.Declared, RetentionPeriods: x.lim.defaultPeriods(x.Scope)}
 	if x.Declared {
-		next.Spans = x.Spans.withDefaults(x.lim.defaultSpans(x.Scope).Retention)
-		if p := next.Spans.check(); p != nil {
+		next.RetentionPeriods = x.Periods.withDefaults(x.lim.defaultPeriods(x.Scope).Retention)
+		if p := next.RetentionPeriods.check(); p != nil {
 			return reject(p)
 		}
 	}
@@ -68,16 +68,16 @@ func (x *call) setConsumer() Decision {
 	return respond(Response{Status: Changed}).with(Change{consumer: next})
 }
 
-// defaultSpans returns the retention periods of an undeclared consumer in scope s.
-func (l *Limits) defaultSpans(s Scope) Spans {
+// defaultPeriods returns the retention periods of an undeclared consumer in scope s.
+func (l *Limits) defaultPeriods(s Scope) RetentionPeriods {
 	if s == ScopeHTTP {
-		return Spans{}.withDefaults(l.HTTPRetention)
+		return RetentionPeriods{}.withDefaults(l.HTTPRetention)
 	}
-	return Spans{}.withDefaults(l.Retention)
+	return RetentionPeriods{}.withDefaults(l.Retention)
 }
 
 // withDefaults returns s with its unset retention periods replaced by their defaults.
-func (s Spans) withDefaults(retention uint64) Spans {
+func (s RetentionPeriods) withDefaults(retention uint64) RetentionPeriods {
 	if s.Retention == 0 {
 		s.Retention = retention
 	}
@@ -92,18 +92,18 @@ func (s Spans) withDefaults(retention uint64) Spans {
 
 // check rejects retention periods that are out of range, or that are so short that a redelivered
 // message could be mistaken for a new one.
-func (s *Spans) check() *Problem {
+func (s *RetentionPeriods) check() *Problem {
 	switch {
-	case s.Retention == 0 || s.Retention > MaxSpan:
-		return invalid("retention_ms", MaxSpan)
+	case s.Retention == 0 || s.Retention > maxDuration:
+		return invalid("retention_ms", maxDuration)
 	case s.Horizon > 0 && s.Retention <= s.Horizon:
 		return &Problem{RetentionTooShort, s.Horizon, "retention_ms"}
 	case s.Horizon > 0 && s.EntityRetention <= s.Horizon:
 		return &Problem{RetentionTooShort, s.Horizon, "entity_retention_ms"}
 	case s.ResultRetention == 0 || s.ResultRetention > s.Retention:
 		return invalid("result_retention_ms", s.Retention)
-	case s.EntityRetention == 0 || s.EntityRetention > MaxSpan:
-		return invalid("entity_retention_ms", MaxSpan)
+	case s.EntityRetention == 0 || s.EntityRetention > maxDuration:
+		return invalid("entity_retention_ms", maxDuration)
 	}
 	return nil
 }

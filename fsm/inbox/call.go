@@ -80,8 +80,8 @@ type Call struct {
 	// External declares that the work has external side effects. Span is the downstream idempotency
 	// window in milliseconds. A Span of 0 means that the downstream system does not deduplicate, so
 	// no other worker may take over the message.
-	External bool
-	Span     uint64
+	External          bool
+	IdempotencyWindow uint64
 	// Entity and Sequence define the order of the messages for one entity.
 	Entity   string
 	Sequence uint64
@@ -104,7 +104,7 @@ type Call struct {
 	// Declared applies to SetConsumer. If it is true, the consumer's retention periods are set to
 	// Spans. If it is false, they revert to the defaults.
 	Declared bool
-	Spans    Spans
+	Periods  RetentionPeriods
 	// Payload is the prefix of the message body to store in a dead letter. PayloadBytes is the full
 	// size of the body.
 	Payload      []byte
@@ -136,7 +136,7 @@ const (
 	hasOwner
 	hasLease
 	hasExternal
-	hasSpan
+	hasIdempotencyWindow
 	hasEntity
 	hasSequence
 	hasCorrelation
@@ -182,7 +182,7 @@ func (k Kind) allowedFields() uint64 {
 	case Process:
 		return hasMessage | hasEffect
 	case Begin:
-		return hasMessage | hasOwner | hasLease | hasExternal | hasSpan | hasAlone | hasSequenceUnset
+		return hasMessage | hasOwner | hasLease | hasExternal | hasIdempotencyWindow | hasAlone | hasSequenceUnset
 	case Extend:
 		return hasFence | hasLease
 	case Complete:
@@ -213,7 +213,7 @@ func (k Kind) allowedFields() uint64 {
 
 func (c *Call) fields() (f uint64) {
 	for i, set := range [...]bool{
-		c.Fingerprint != "", c.Fence != 0, c.Owner != [16]byte{}, c.Lease != 0, c.External, c.Span != 0, c.Entity != "",
+		c.Fingerprint != "", c.Fence != 0, c.Owner != [16]byte{}, c.Lease != 0, c.External, c.IdempotencyWindow != 0, c.Entity != "",
 		c.Sequence != 0, c.Correlation != "", len(c.Result) > 0, c.RecordFailed, c.NotSent, c.GiveUp, c.Reason != "",
 		c.Verdict != 0, c.Declared, len(c.Payload) > 0, c.PayloadBytes != 0, c.NewMessage != "", c.RedriveKey != "",
 		c.Alone, c.NewFingerprint != "", c.IfVersion != "", c.SequenceUnset, c.ElseBranch,
@@ -252,7 +252,7 @@ func (c *Call) Append(b []byte) []byte {
 		b = append(b, byte(c.Verdict))
 	}
 	if f&hasDeclared != 0 {
-		b = c.Spans.append(b)
+		b = c.Periods.append(b)
 	}
 	return b
 }
@@ -265,7 +265,7 @@ type field[T any] struct {
 
 func (c *Call) numbers() [5]field[uint64] {
 	return [...]field[uint64]{
-		{hasFence, &c.Fence, 0}, {hasLease, &c.Lease, 0}, {hasSpan, &c.Span, 0}, {hasSequence, &c.Sequence, 0},
+		{hasFence, &c.Fence, 0}, {hasLease, &c.Lease, 0}, {hasIdempotencyWindow, &c.IdempotencyWindow, 0}, {hasSequence, &c.Sequence, 0},
 		{hasPayloadBytes, &c.PayloadBytes, 0},
 	}
 }
@@ -319,7 +319,7 @@ func DecodeCall(r *canon.Reader) (c Call) {
 		c.Verdict = Verdict(r.Byte())
 	}
 	if f&hasDeclared != 0 {
-		c.Spans = decodeSpans(r)
+		c.Periods = decodeRetentionPeriods(r)
 	}
 	c.External, c.RecordFailed, c.Alone = f&hasExternal != 0, f&hasRecordFailed != 0, f&hasAlone != 0
 	c.NotSent, c.GiveUp, c.Declared = f&hasNotSent != 0, f&hasGiveUp != 0, f&hasDeclared != 0
@@ -347,10 +347,10 @@ func (c *Call) Check() *Problem {
 		return invalid("fence", 0)
 	case c.Entity == "" && c.Sequence != 0:
 		return invalid("entity", MaxMessageKeyBytes)
-	case !c.External && c.Span != 0, c.Span > MaxSpan:
-		return invalid("span_ms", MaxSpan)
-	case c.Lease > MaxSpan:
-		return invalid("lease_ms", MaxSpan)
+	case !c.External && c.IdempotencyWindow != 0, c.IdempotencyWindow > maxDuration:
+		return invalid("span_ms", maxDuration)
+	case c.Lease > maxDuration:
+		return invalid("lease_ms", maxDuration)
 	case uint64(len(c.Payload)) > c.PayloadBytes || (c.Kind == Attach && c.PayloadBytes == 0):
 		return invalid("payload", 0)
 	case c.Kind == Resolve && (c.Verdict < WasApplied || c.Verdict > GivenUp):

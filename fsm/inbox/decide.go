@@ -307,13 +307,13 @@ func (x *call) checkExternal(r, next *Record, lease uint64) (Decision, bool) {
 	}
 	if takeover {
 		next.MaybeSent = r.MaybeSent || r.State == InProgress
-		next.Span = min(r.Span, x.Span)
-		if next.Span == 0 || !x.withinWindow(next, lease) {
+		next.IdempotencyWindow = min(r.IdempotencyWindow, x.IdempotencyWindow)
+		if next.IdempotencyWindow == 0 || !x.withinWindow(next, lease) {
 			return x.markUncertain(r), true
 		}
 		return Decision{}, false
 	}
-	next.Span, next.FirstTime, next.FirstWall = x.Span, x.at.Time, x.at.EntryWall
+	next.IdempotencyWindow, next.FirstTime, next.FirstWall = x.IdempotencyWindow, x.at.Time, x.at.EntryWall
 	if !x.withinWindow(next, lease) {
 		return reject(&Problem{ClockBehind, x.lim.MaxSkew, "wall clock of the leader"}), true
 	}
@@ -323,7 +323,7 @@ func (x *call) checkExternal(r, next *Record, lease uint64) (Decision, bool) {
 // checkWindow rejects an idempotency window that is too short for any attempt.
 func (x *call) checkWindow(lease uint64) *Problem {
 	for _, minimum := range inboxlimits.WindowMinimums(lease, x.lim.MaxSkew) {
-		if x.Span > 0 && x.Span < minimum {
+		if x.IdempotencyWindow > 0 && x.IdempotencyWindow < minimum {
 			return &Problem{SpanTooShort, minimum, "span_ms"}
 		}
 	}
@@ -333,7 +333,7 @@ func (x *call) checkWindow(lease uint64) *Problem {
 // withinWindow reports whether a lease that starts now would end within r's downstream idempotency
 // window. It returns true if r has no window.
 func (x *call) withinWindow(r *Record, lease uint64) bool {
-	return r.Span == 0 || (x.at.Wall+lease+x.lim.MaxSkew <= r.FirstWall+r.Span && x.at.Time+lease <= r.FirstTime+r.Span)
+	return r.IdempotencyWindow == 0 || (x.at.Wall+lease+x.lim.MaxSkew <= r.FirstWall+r.IdempotencyWindow && x.at.Time+lease <= r.FirstTime+r.IdempotencyWindow)
 }
 
 // markUncertain marks a message as uncertain, unless it is already in that state.
@@ -427,7 +427,7 @@ func (x *call) admit(r, next *Record, c *Change, result int) *Problem {
 // consumer in ScopeUser keeps those periods even if the defaults shrink. A consumer in ScopeHTTP
 // cannot be declared, so it is updated to match the current setting.
 func (x *call) ensureConsumer(c *Change) *Problem {
-	next := Consumer{ConsumerKey: x.ConsumerKey, Spans: x.lim.defaultSpans(x.Scope)}
+	next := Consumer{ConsumerKey: x.ConsumerKey, RetentionPeriods: x.lim.defaultPeriods(x.Scope)}
 	switch {
 	case x.consumer != nil && (x.Scope != ScopeHTTP || *x.consumer == next):
 		return nil

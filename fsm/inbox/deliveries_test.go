@@ -51,9 +51,9 @@ var faces = func() (f [64]int) {
 }()
 
 const (
-	testLease = 10
-	testSkew  = 10
-	testSpan  = 60
+	testLease  = 10
+	testSkew   = 10
+	testWindow = 60
 )
 
 // delivery is a message together with its actual effects.
@@ -124,7 +124,7 @@ func newSimulation(t *rapid.T, seen map[string]int) *simulation {
 			d.Entity, d.Sequence = "e", uint64(i+1)
 		}
 		if kind == 2 {
-			d.Span = testSpan
+			d.IdempotencyWindow = testWindow
 		}
 		w.deliveries = append(w.deliveries, d)
 	}
@@ -183,7 +183,7 @@ func (w *simulation) deliver(t *rapid.T, worker int) {
 	c := d.Call
 	c.Kind, c.Owner[0], c.External = Begin, a.nonce, d.external
 	if sides := 4; rollDie(t, sides, "one step") == 0 {
-		c.Kind, c.Owner[0], c.External, c.Span, c.Result = Process, 0, false, 0, []byte{a.nonce}
+		c.Kind, c.Owner[0], c.External, c.IdempotencyWindow, c.Result = Process, 0, false, 0, []byte{a.nonce}
 	}
 	w.send(a, c)
 }
@@ -232,7 +232,7 @@ func (w *simulation) act(t *rapid.T, a *attempt) {
 	}
 	r, _ := w.b.Get(d.Key)
 	require.Equal(t, a.fence, r.Fence, "external work started under a grant that was taken over")
-	if d.externalEffects > 0 && w.real < d.firstSent+d.Span {
+	if d.externalEffects > 0 && w.real < d.firstSent+d.IdempotencyWindow {
 		w.seen["downstream knew the key"]++
 		return
 	}
@@ -370,7 +370,7 @@ func (w *simulation) settle(t *rapid.T) {
 		done := d.effects == 1 || d.found
 		require.True(t, done || r.State == Stale || (r.State == Uncertain && d.external), "the effect of a message is missing: %+v", r)
 	}
-	w.at.Time += w.lim.Retention + testSpan
+	w.at.Time += w.lim.Retention + testWindow
 	removeDue(w.b, w.at.Time, 100)
 	left := w.b.Stats()
 	require.Equal(t, left.Uncertain, left.Records, "only uncertain messages may outlive the retention")

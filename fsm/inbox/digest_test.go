@@ -14,7 +14,7 @@ var sampleConsumer = ConsumerKey{ScopeUser, "payments"}
 
 func sampleRecord() *Record {
 	return &Record{Key: Key{sampleConsumer, "order-1"}, State: Completed, Fingerprint: "f", Fence: 2, Owner: [16]byte{1}, Lease: 30, Attempts: 2,
-		External: true, Span: 100, FirstTime: 10, FirstWall: 5010, MaybeSent: true, Created: 9, Since: 25, Entity: "account", Sequence: 4,
+		External: true, IdempotencyWindow: 100, FirstTime: 10, FirstWall: 5010, MaybeSent: true, Created: 9, Since: 25, Entity: "account", Sequence: 4,
 		Correlation: "trace", Succeeded: true, Result: []byte("result"), Response: []byte("answer"),
 		Failures: 2, LastError: "timeout", LostGrants: 2, Crashes: 1}
 }
@@ -32,8 +32,8 @@ func sampleStop() *StopRecord {
 	return &StopRecord{Key: Key{sampleConsumer, "order-1"}, Reason: "why", Since: 7, Serial: 3}
 }
 
-func sampleSpans() *Consumer {
-	return &Consumer{sampleConsumer, Spans{Retention: 100, ResultRetention: 50, Horizon: 60, EntityRetention: 90}, true}
+func samplePeriods() *Consumer {
+	return &Consumer{sampleConsumer, RetentionPeriods{Retention: 100, ResultRetention: 50, Horizon: 60, EntityRetention: 90}, true}
 }
 
 // TestG6DigestCoversEveryField uses reflection to change each field of each kind of record. It
@@ -43,7 +43,7 @@ func TestG6DigestCoversEveryField(t *testing.T) {
 	checkFields(t, sampleEntity, (*Entity).Append)
 	checkFields(t, sampleLetter, (*DeadLetter).Append)
 	checkFields(t, sampleStop, (*StopRecord).Append)
-	checkFields(t, sampleSpans, (*Consumer).Append)
+	checkFields(t, samplePeriods, (*Consumer).Append)
 	b := inboxWithConsumer(t)
 	before := b.Digest()
 	b.fence++
@@ -85,7 +85,7 @@ func TestKindsAreDistinct(t *testing.T) {
 func inboxWithConsumer(t require.TestingT) *Inbox {
 	b := New()
 	require.NoError(t, b.Load(KindFence, counter(9).Append(nil)))
-	require.NoError(t, b.Load(KindConsumer, sampleSpans().Append(nil)))
+	require.NoError(t, b.Load(KindConsumer, samplePeriods().Append(nil)))
 	return b
 }
 
@@ -114,9 +114,9 @@ func TestLoadRejectsInvalidRecords(t *testing.T) {
 	entity := recordBuilder(KindEntity, sampleEntity, (*Entity).Append)
 	letter := recordBuilder(KindDeadLetter, sampleLetter, (*DeadLetter).Append)
 	stop := recordBuilder(KindStop, sampleStop, (*StopRecord).Append)
-	another := func() *Consumer { c := sampleSpans(); c.Name = "zz"; return c }
-	spans := recordBuilder(KindConsumer, another, (*Consumer).Append)
-	for _, good := range []record{message(func(*Record) {}), open(func(*Record) {}), entity(func(*Entity) {}), letter(func(*DeadLetter) {}), spans(func(*Consumer) {}), stop(func(*StopRecord) {})} {
+	another := func() *Consumer { c := samplePeriods(); c.Name = "zz"; return c }
+	periods := recordBuilder(KindConsumer, another, (*Consumer).Append)
+	for _, good := range []record{message(func(*Record) {}), open(func(*Record) {}), entity(func(*Entity) {}), letter(func(*DeadLetter) {}), periods(func(*Consumer) {}), stop(func(*StopRecord) {})} {
 		b := inboxWithConsumer(t)
 		require.NoError(t, b.Load(good.kind, good.bytes))
 		require.Error(t, b.Load(good.kind, good.bytes), "a record of kind %d twice", good.kind)
@@ -147,9 +147,9 @@ func TestLoadRejectsInvalidRecords(t *testing.T) {
 		"redrive without request key":     letter(func(d *DeadLetter) { d.Redrive = "" }),
 		"redrive without new message key": letter(func(d *DeadLetter) { d.Redriven = "" }),
 		"redrive time without redrive":    letter(func(d *DeadLetter) { d.Redriven, d.Redrive = "", "" }),
-		"consumer without name":           spans(func(c *Consumer) { c.Name = "" }),
-		"retention too short":             spans(func(c *Consumer) { c.Horizon = 100 }),
-		"retention out of range":          spans(func(c *Consumer) { c.Retention = MaxSpan + 1 }),
+		"consumer without name":           periods(func(c *Consumer) { c.Name = "" }),
+		"retention too short":             periods(func(c *Consumer) { c.Horizon = 100 }),
+		"retention out of range":          periods(func(c *Consumer) { c.Retention = maxDuration + 1 }),
 		"retried and redriven":            letter(func(d *DeadLetter) { d.Reason, d.Retried = ReasonRejected, true }),
 		"explicit zero failures":          {KindRecord, append(open(func(r *Record) { r.Failures, r.LostGrants, r.Crashes = 0, 0, 0 }).bytes, 0, 0)},
 		"explicit zero crashes":           {KindRecord, append(open(func(r *Record) { r.LostGrants, r.Crashes = 0, 0 }).bytes, 0, 0, 0, 0)},

@@ -100,7 +100,7 @@ func (r *Record) nextExpiry() (kind byte, base uint64) {
 	case r.State.terminal():
 		return KindRecord, r.Since
 	case r.External: // a message with external work is never dropped; it becomes finished or uncertain
-		return KindExternal, max(r.Lease, r.FirstTime+r.Span)
+		return KindExternal, max(r.Lease, r.FirstTime+r.IdempotencyWindow)
 	case r.State == InProgress:
 		return KindRecord, r.Lease
 	}

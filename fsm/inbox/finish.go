@@ -73,7 +73,7 @@ func (x *call) abandon() Decision {
 	}
 	next := *r
 	x.countFailure(&next)
-	if x.Kind == Release && r.State == InProgress && r.Span > 0 {
+	if x.Kind == Release && r.State == InProgress && r.IdempotencyWindow > 0 {
 		next.MaybeSent = true
 	} else if r.External && (!x.NotSent || (r.MaybeSent && (x.GiveUp || r.State == Uncertain))) {
 		if r.State == Uncertain { // this call may be a retry, which must not count as another failure
@@ -107,7 +107,7 @@ func (x *call) countFailure(r *Record) {
 
 // clearExternal resets the record to show that no external side effect can have occurred.
 func (r *Record) clearExternal() {
-	r.External, r.MaybeSent, r.Span, r.FirstTime, r.FirstWall = false, false, 0, 0, 0
+	r.External, r.MaybeSent, r.IdempotencyWindow, r.FirstTime, r.FirstWall = false, false, 0, 0, 0
 }
 
 // deadLetterRejected writes the dead letter for a permanently rejected message.

@@ -17,14 +17,14 @@ func calls() []Call {
 	message.SequenceUnset = true
 	process, begin := message, message
 	process.Kind, process.Result, process.RecordFailed = Process, []byte("result"), true
-	begin.Kind, begin.Owner, begin.Lease, begin.External, begin.Span = Begin, [16]byte{1}, 20, true, 100
+	begin.Kind, begin.Owner, begin.Lease, begin.External, begin.IdempotencyWindow = Begin, [16]byte{1}, 20, true, 100
 	begin.Alone, process.ElseBranch = true, true
 	return []Call{process, begin,
 		{Kind: Extend, Key: key, Fence: 1, Lease: 20},
 		{Kind: Complete, Key: key, Fence: 1, Result: []byte("result"), RecordFailed: true, SequenceUnset: true, ElseBranch: true},
 		{Kind: Abandon, Key: key, Fence: 1, NotSent: true, GiveUp: true, Reason: "why", Payload: []byte("pay"), PayloadBytes: 7},
 		{Kind: Resolve, Key: key, Verdict: WasApplied, Result: []byte("result"), Reason: "why", IfVersion: "v"},
-		{Kind: SetConsumer, Key: Key{ConsumerKey: sampleConsumer}, Declared: true, Spans: Spans{100, 50, 60, 90}},
+		{Kind: SetConsumer, Key: Key{ConsumerKey: sampleConsumer}, Declared: true, Periods: RetentionPeriods{100, 50, 60, 90}},
 		{Kind: Redrive, Key: key, Fingerprint: "f", NewMessage: "order-2", RedriveKey: "r1", IfVersion: "v"},
 		{Kind: Discard, Key: key, Fingerprint: "f", IfVersion: "v"},
 		{Kind: Attach, Key: key, Fingerprint: "f", Payload: []byte("pay"), PayloadBytes: 7},
@@ -67,7 +67,7 @@ func TestInvalidCallReportsOffendingField(t *testing.T) {
 		"fence":           func(c *[]Call) { (*c)[2].Fence = 0 },
 		"entity":          func(c *[]Call) { (*c)[0].Entity = "" },
 		"span_ms":         func(c *[]Call) { (*c)[1].External = false },
-		"lease_ms":        func(c *[]Call) { (*c)[1].Lease = MaxSpan + 1 },
+		"lease_ms":        func(c *[]Call) { (*c)[1].Lease = maxDuration + 1 },
 		"payload":         func(c *[]Call) { (*c)[9].PayloadBytes = 2 },
 		"verdict":         func(c *[]Call) { (*c)[5].Verdict = 4 },
 		"result":          func(c *[]Call) { (*c)[5].Verdict = GivenUp },
@@ -75,7 +75,7 @@ func TestInvalidCallReportsOffendingField(t *testing.T) {
 		"redrive_key":     func(c *[]Call) { (*c)[7].RedriveKey = "" },
 		"fingerprint":     func(c *[]Call) { (*c)[0].Fingerprint = long },
 		"correlation":     func(c *[]Call) { (*c)[0].Correlation = long },
-		"retention_ms":    func(c *[]Call) { (*c)[6].Spans.Retention = MaxSpan + 1 },
+		"retention_ms":    func(c *[]Call) { (*c)[6].Periods.Retention = maxDuration + 1 },
 		"reason":          func(c *[]Call) { (*c)[4].Reason = long },
 		"new_fingerprint": func(c *[]Call) { (*c)[18].NewFingerprint = "f" },
 		"if_version":      func(c *[]Call) { (*c)[17].IfVersion = long },
@@ -145,7 +145,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(byte(KindPause), allConsumers.Append(nil))
 	f.Add(byte(KindPause), pauseMark(sampleConsumer.Name).Append(nil))
 	f.Add(byte(KindStop), sampleStop().Append(nil))
-	other := sampleSpans()
+	other := samplePeriods()
 	other.Name = "zz"
 	f.Add(byte(KindConsumer), other.Append(nil))
 	f.Fuzz(func(t *testing.T, kind byte, record []byte) {

@@ -31,7 +31,7 @@ func (b *Inbox) Import(at Moment, lim *Limits, item Item) ImportStatus {
 	}
 	consumer, known := b.consumer(key)
 	if !known {
-		consumer = &Consumer{ConsumerKey: key, Spans: lim.defaultSpans(key.Scope)}
+		consumer = &Consumer{ConsumerKey: key, RetentionPeriods: lim.defaultPeriods(key.Scope)}
 		b.setConsumer(consumer)
 	}
 	if item.Letter != nil {

@@ -10,7 +10,7 @@ package inbox
 func (b *Inbox) LowerWall(at Moment, confirmed, maxSkew uint64) (closed uint64) {
 	var open []*Record
 	b.expiring.of(KindExternal).Ascend(&Record{}, func(r *Record) bool {
-		if r.State != Uncertain && r.Span > 0 {
+		if r.State != Uncertain && r.IdempotencyWindow > 0 {
 			open = append(open, r)
 		}
 		return true
@@ -20,11 +20,11 @@ func (b *Inbox) LowerWall(at Moment, confirmed, maxSkew uint64) (closed uint64) 
 		next := *r
 		impliedNow := r.FirstWall + at.Time - r.FirstTime
 		agrees := impliedNow <= confirmed+maxSkew && confirmed <= impliedNow+maxSkew
-		if agrees && r.FirstWall >= decrease && at.Wall+maxSkew < r.FirstWall+r.Span {
+		if agrees && r.FirstWall >= decrease && at.Wall+maxSkew < r.FirstWall+r.IdempotencyWindow {
 			next.FirstWall -= decrease
 		} else {
 			// The window is not set to 0, because a lease without a window can be extended forever.
-			next.FirstWall, next.Span = 0, 1
+			next.FirstWall, next.IdempotencyWindow = 0, 1
 			closed++
 		}
 		b.setRecord(&next)

@@ -127,7 +127,7 @@ func draw(t *rapid.T, fence uint64, level4 bool) Call {
 	c.Name = rapid.SampledFrom([]string{"a", "a", "a", "b", "c"}).Draw(t, "consumer")
 	if c.Kind == SetConsumer {
 		if c.Declared = rollDie(t, 2, "declared") == 0; c.Declared {
-			c.Spans = Spans{Retention: 60, ResultRetention: uint64(20 + rollDie(t, 40, "results")), EntityRetention: 50}
+			c.Periods = RetentionPeriods{Retention: 60, ResultRetention: uint64(20 + rollDie(t, 40, "results")), EntityRetention: 50}
 		}
 		return c
 	}
@@ -153,7 +153,7 @@ func draw(t *rapid.T, fence uint64, level4 bool) Call {
 		c.Owner[0], c.External, c.Lease = byte(1+rollDie(t, 3, "worker")), rollDie(t, 2, "external") == 0, lease
 		c.Alone = level4 && rollDie(t, 2, "alone") == 0
 		if c.External {
-			c.Span = rapid.SampledFrom([]uint64{0, 19, 60, 60, 90}).Draw(t, "span")
+			c.IdempotencyWindow = rapid.SampledFrom([]uint64{0, 19, 60, 60, 90}).Draw(t, "span")
 		}
 	case Extend:
 		c.Lease = lease

@@ -37,7 +37,7 @@ type grantRecord struct {
 	owner           [16]byte
 	until           uint64
 	external, clean bool // clean is true if nothing was sent downstream
-	span            uint64
+	window          uint64
 	time, wall      uint64
 	alone, lost     bool // lost is true if another worker took the grant over
 }
@@ -73,7 +73,7 @@ func (m *messageHistory) grantsSinceFirstSend() []*grantRecord {
 func (m *messageHistory) withinWindow(at Moment, lim *Limits, lease, span uint64) bool {
 	all := m.grantsSinceFirstSend()
 	for _, g := range all {
-		span = min(span, g.span)
+		span = min(span, g.window)
 	}
 	return at.Wall+lease+lim.MaxSkew <= all[0].wall+span && at.Time+lease <= all[0].time+span
 }
@@ -144,7 +144,7 @@ func (m *messageHistory) leased(at Moment) bool {
 func (m *messageHistory) holds(at Moment, lim *Limits, c *Call) bool {
 	g := m.last()
 	return m.leased(at) && c.Kind == Begin && g.owner == c.Owner && m.call.Fingerprint == c.Fingerprint &&
-		(m.grantsSinceFirstSend() == nil || g.span == 0 || m.withinWindow(at, lim, 0, g.span))
+		(m.grantsSinceFirstSend() == nil || g.window == 0 || m.withinWindow(at, lim, 0, g.window))
 }
 
 // wait asks for a later delivery of a message, whose history may be nil.
@@ -222,15 +222,15 @@ func (o *oracle) deliver(at Moment, lim *Limits, c *Call) (Response, Code) {
 	}
 	pending := m != nil && m.grantsSinceFirstSend() != nil
 	switch {
-	case o.isSuperseded(c) && pending, c.External && pending && !o.isSuperseded(c) && lease <= lim.MaxLease && !m.withinWindow(at, lim, lease, c.Span):
+	case o.isSuperseded(c) && pending, c.External && pending && !o.isSuperseded(c) && lease <= lim.MaxLease && !m.withinWindow(at, lim, lease, c.IdempotencyWindow):
 		m.end, m.since = UncertainMessage, at.Time
 		return m.response(UncertainMessage), 0
 	case o.isSuperseded(c):
 	case lease > lim.MaxLease:
 		return Response{}, Invalid
-	case c.External && !pending && c.Span != 0 && c.Span < max(2*lim.MaxSkew, lease+lim.MaxSkew):
+	case c.External && !pending && c.IdempotencyWindow != 0 && c.IdempotencyWindow < max(2*lim.MaxSkew, lease+lim.MaxSkew):
 		return Response{}, SpanTooShort
-	case c.External && !pending && c.Span != 0 && at.Wall+lease+lim.MaxSkew > at.EntryWall+c.Span:
+	case c.External && !pending && c.IdempotencyWindow != 0 && at.Wall+lease+lim.MaxSkew > at.EntryWall+c.IdempotencyWindow:
 		return Response{}, ClockBehind
 	}
 	if m == nil {
@@ -265,7 +265,7 @@ func (o *oracle) take(at Moment, c *Call, m *messageHistory, lease uint64) Respo
 	}
 	o.fence++
 	m.fence = o.fence
-	m.grants = append(m.grants, &grantRecord{c.Owner, at.Time + lease, c.External, false, c.Span, at.Time, at.EntryWall, c.Alone, false})
+	m.grants = append(m.grants, &grantRecord{c.Owner, at.Time + lease, c.External, false, c.IdempotencyWindow, at.Time, at.EntryWall, c.Alone, false})
 	return m.response(Granted)
 }
 
@@ -297,7 +297,7 @@ func (o *oracle) addConsumer(lim *Limits, c *Call) Code {
 		if uint64(len(o.consumers)) >= lim.Consumers {
 			return Full
 		}
-		o.consumers[c.ConsumerKey] = &Consumer{c.ConsumerKey, Spans{lim.Retention, lim.Retention, 0, lim.Retention}, false}
+		o.consumers[c.ConsumerKey] = &Consumer{c.ConsumerKey, RetentionPeriods{lim.Retention, lim.Retention, 0, lim.Retention}, false}
 	}
 	return 0
 }
@@ -367,7 +367,7 @@ func (o *oracle) extend(at Moment, lim *Limits, c *Call, m *messageHistory) (Res
 	stopped := slices.Contains(o.stops, c.Key)
 	overtaken := lim.TrackLeases && !m.leased(at) &&
 		(o.entityLeasedUntil(at, lim, &m.call, g.external) > 0 || (g.external && o.isSuperseded(&m.call)))
-	if stopped || overtaken || (g.external && m.grantsSinceFirstSend()[0].span != 0 && !m.withinWindow(at, lim, lease, g.span)) {
+	if stopped || overtaken || (g.external && m.grantsSinceFirstSend()[0].window != 0 && !m.withinWindow(at, lim, lease, g.window)) {
 		a := m.response(InProgressMessage)
 		a.Status, a.Stopped = NotExtended, stopped
 		return a, 0
@@ -428,9 +428,9 @@ func (o *oracle) declare(lim *Limits, c *Call) (Response, Code) {
 		return Response{}, Full
 	}
 	if c.Declared {
-		o.consumers[c.ConsumerKey] = &Consumer{c.ConsumerKey, c.Spans, true}
+		o.consumers[c.ConsumerKey] = &Consumer{c.ConsumerKey, c.Periods, true}
 	} else if old != nil {
-		o.consumers[c.ConsumerKey] = &Consumer{c.ConsumerKey, Spans{lim.Retention, lim.Retention, 0, lim.Retention}, false}
+		o.consumers[c.ConsumerKey] = &Consumer{c.ConsumerKey, RetentionPeriods{lim.Retention, lim.Retention, 0, lim.Retention}, false}
 	}
 	o.sweep()
 	return Response{Status: Changed}, 0
@@ -457,9 +457,9 @@ func (o *oracle) due(now uint64) (all []item) {
 			all = append(all, item{until, KindExternal, k.ConsumerKey, k.Message, func() { m.leaseEnded = true }})
 		case m.end == UncertainMessage:
 		case m.end == 0 && m.grantsSinceFirstSend() != nil:
-			span := m.grantsSinceFirstSend()[0].span
+			span := m.grantsSinceFirstSend()[0].window
 			for _, g := range m.grantsSinceFirstSend() {
-				span = min(span, g.span)
+				span = min(span, g.window)
 			}
 			all = append(all, item{max(until, m.grantsSinceFirstSend()[0].time+span), KindExternal, k.ConsumerKey, k.Message, func() { m.end, m.since, m.leaseEnded = UncertainMessage, now, true }})
 		case m.end == 0 && !m.released:

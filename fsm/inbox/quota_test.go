@@ -16,7 +16,7 @@ func TestEntityQuotaAppliesToExistingMessages(t *testing.T) {
 		d, _ := apply(b, at, lim, &c, effect{})
 		return d
 	}
-	call(Call{Kind: SetConsumer, Declared: true, Spans: Spans{Retention: 1, EntityRetention: MaxSpan}})
+	call(Call{Kind: SetConsumer, Declared: true, Periods: RetentionPeriods{Retention: 1, EntityRetention: maxDuration}})
 	for i := range 3 * lim.Entities {
 		key := Key{Message: fmt.Sprint(i)}
 		grant := call(Call{Kind: Begin, Key: key, Owner: [16]byte{1}})

@@ -22,8 +22,8 @@ const (
 	MaxLabelBytes = inboxlimits.LabelBytes
 	// MaxBlobBytes is the maximum size of a result, stored response or payload.
 	MaxBlobBytes = 8 << 20
-	// MaxSpan is the maximum retention, lease or idempotency window in milliseconds (100 years).
-	MaxSpan = inboxlimits.DurationMs
+	// maxDuration is the maximum retention, lease or idempotency window in milliseconds (100 years).
+	maxDuration = inboxlimits.DurationMs
 	// MaxTime is the maximum timestamp in milliseconds. Adding a duration to it cannot overflow.
 	MaxTime = 1 << 62
 	// Overhead is the number of bytes added to each record for quota accounting.
@@ -182,9 +182,9 @@ type Record struct {
 	LostGrants, Crashes uint64
 	// LastError is the most recent failure reason. It is empty in completed and stale records.
 	LastError string
-	// Span is the downstream idempotency window in milliseconds, measured from the first downstream
+	// IdempotencyWindow is the downstream idempotency window in milliseconds, measured from the first downstream
 	// request. It is 0 if the downstream system does not deduplicate.
-	Span uint64
+	IdempotencyWindow uint64
 	// FirstTime is the cluster time of the first grant that may have sent a downstream request.
 	FirstTime uint64
 	// FirstWall is the wall time of the log entry that set FirstTime, in Unix milliseconds.
@@ -252,7 +252,7 @@ func (r *Record) hasLevel4Fields() bool {
 }
 
 func (r *Record) numbers() [8]*uint64 {
-	return [...]*uint64{&r.Lease, &r.Attempts, &r.Span, &r.FirstTime, &r.FirstWall, &r.Created, &r.Since, &r.Sequence}
+	return [...]*uint64{&r.Lease, &r.Attempts, &r.IdempotencyWindow, &r.FirstTime, &r.FirstWall, &r.Created, &r.Since, &r.Sequence}
 }
 
 func (r *Record) flags() [4]*bool {
@@ -449,14 +449,14 @@ func decodeDeadLetter(r *canon.Reader) *DeadLetter {
 // raise, see [Inbox.RaiseDefaultRetention].
 type Consumer struct {
 	ConsumerKey
-	Spans
+	RetentionPeriods
 	// Declared reports that the Spans field was set explicitly. An undeclared consumer is deleted
 	// once it is empty, unless it was paused or resumed individually.
 	Declared bool
 }
 
-// Spans holds retention periods in milliseconds of cluster time.
-type Spans struct {
+// RetentionPeriods holds retention periods in milliseconds of cluster time.
+type RetentionPeriods struct {
 	// Retention is how long a message key is retained after the message is finished.
 	Retention uint64
 	// ResultRetention is how long a message's result is retained. It is at most Retention.
@@ -470,18 +470,18 @@ type Spans struct {
 
 // Append appends the canonical encoding of the consumer.
 func (c *Consumer) Append(b []byte) []byte {
-	return canon.AppendBool(c.Spans.append(c.ConsumerKey.append(b)), c.Declared)
+	return canon.AppendBool(c.RetentionPeriods.append(c.ConsumerKey.append(b)), c.Declared)
 }
 
-func (s *Spans) append(b []byte) []byte {
+func (s *RetentionPeriods) append(b []byte) []byte {
 	for _, n := range [...]uint64{s.Retention, s.ResultRetention, s.Horizon, s.EntityRetention} {
 		b = canon.AppendUint(b, n)
 	}
 	return b
 }
 
-func decodeSpans(r *canon.Reader) Spans {
-	return Spans{Retention: r.Uint(), ResultRetention: r.Uint(), Horizon: r.Uint(), EntityRetention: r.Uint()}
+func decodeRetentionPeriods(r *canon.Reader) RetentionPeriods {
+	return RetentionPeriods{Retention: r.Uint(), ResultRetention: r.Uint(), Horizon: r.Uint(), EntityRetention: r.Uint()}
 }
 
 // counter is a snapshot record that holds one integer: the fencing token counter or the extent's

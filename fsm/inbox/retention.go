@@ -3,11 +3,11 @@ package inbox
 // InheritHorizon copies the consumer's existing redelivery horizon into c, if c declares the
 // consumer without a horizon. It does not modify the inbox.
 func (b *Inbox) InheritHorizon(c *Call) {
-	if c.Kind != SetConsumer || !c.Declared || c.Spans.Horizon != 0 {
+	if c.Kind != SetConsumer || !c.Declared || c.Periods.Horizon != 0 {
 		return
 	}
 	if old, ok := b.Consumer(c.ConsumerKey); ok {
-		c.Spans.Horizon = old.Horizon
+		c.Periods.Horizon = old.Horizon
 	}
 }
 
@@ -22,29 +22,29 @@ func (b *Inbox) InheritRetention(c *Call, defaultRetention uint64) {
 	if !ok {
 		return
 	}
-	given := c.Spans
+	given := c.Periods
 	if given.Retention == 0 && old.Retention > defaultRetention {
-		c.Spans.Retention = old.Retention
+		c.Periods.Retention = old.Retention
 	}
 	if given.EntityRetention == 0 && old.EntityRetention != old.Retention &&
-		old.EntityRetention > c.Spans.withDefaults(defaultRetention).Retention {
-		c.Spans.EntityRetention = old.EntityRetention
+		old.EntityRetention > c.Periods.withDefaults(defaultRetention).Retention {
+		c.Periods.EntityRetention = old.EntityRetention
 	}
 }
 
 // SetHTTPRetention changes the retention of all keys in ScopeHTTP. Its cost depends on the number
 // of consumers in that scope, not on the number of keys.
 func (b *Inbox) SetHTTPRetention(retention uint64) {
-	spans := Spans{}.withDefaults(retention)
+	periods := RetentionPeriods{}.withDefaults(retention)
 	var outdated []ConsumerKey
 	b.Consumers(ConsumerKey{Scope: ScopeHTTP}, func(c *Consumer) bool {
-		if c.Spans != spans {
+		if c.RetentionPeriods != periods {
 			outdated = append(outdated, c.ConsumerKey)
 		}
 		return true
 	})
 	for _, k := range outdated {
-		b.setConsumer(&Consumer{ConsumerKey: k, Spans: spans})
+		b.setConsumer(&Consumer{ConsumerKey: k, RetentionPeriods: periods})
 	}
 }
 
@@ -59,6 +59,6 @@ func (b *Inbox) RaiseDefaultRetention(retention uint64) {
 		return true
 	})
 	for _, k := range shorter {
-		b.setConsumer(&Consumer{ConsumerKey: k, Spans: Spans{}.withDefaults(retention)})
+		b.setConsumer(&Consumer{ConsumerKey: k, RetentionPeriods: RetentionPeriods{}.withDefaults(retention)})
 	}
 }

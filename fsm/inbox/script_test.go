@@ -138,8 +138,8 @@ func (s *script) args(t *testing.T, td *datadriven.TestData, kind Kind) (c *Call
 	if !kind.namesConsumer() {
 		c.Name = ""
 	}
-	numbers := map[string]*uint64{"fence": &c.Fence, "lease": &c.Lease, "span": &c.Span, "sequence": &c.Sequence, "length": &c.PayloadBytes,
-		"retention": &c.Spans.Retention, "results": &c.Spans.ResultRetention, "horizon": &c.Spans.Horizon, "entities": &c.Spans.EntityRetention}
+	numbers := map[string]*uint64{"fence": &c.Fence, "lease": &c.Lease, "span": &c.IdempotencyWindow, "sequence": &c.Sequence, "length": &c.PayloadBytes,
+		"retention": &c.Periods.Retention, "results": &c.Periods.ResultRetention, "horizon": &c.Periods.Horizon, "entities": &c.Periods.EntityRetention}
 	texts := map[string]*string{"consumer": &c.Name, "key": &c.Message, "content": &c.Fingerprint, "entity": &c.Entity, "id": &c.Correlation,
 		"reason": &c.Reason, "new": &c.NewMessage, "request": &c.RedriveKey, "answer": &e.response, "to": &c.NewFingerprint}
 	flags := map[string]*bool{"external": &c.External, "record": &c.RecordFailed, "not-sent": &c.NotSent, "give-up": &c.GiveUp, "fails": &e.fails,
@@ -269,7 +269,7 @@ func (s *script) state() string {
 	for _, r := range s.b.sortedRecords(true) {
 		fmt.Fprintf(&b, "message %s of %s: %s since=%d fence=%d", r.Message, r.Name, stateNames[r.State], r.Since, r.Fence)
 		if r.External {
-			fmt.Fprintf(&b, " external span=%d from=%d wall=%d maybe-sent=%v", r.Span, r.FirstTime, r.FirstWall, r.MaybeSent)
+			fmt.Fprintf(&b, " external span=%d from=%d wall=%d maybe-sent=%v", r.IdempotencyWindow, r.FirstTime, r.FirstWall, r.MaybeSent)
 		}
 		if r.Failures > 0 {
 			fmt.Fprintf(&b, " failures=%d error=%q", r.Failures, r.LastError)

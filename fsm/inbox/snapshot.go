@@ -68,7 +68,7 @@ func (b *Inbox) Load(kind byte, record []byte) error {
 		n := in.Uint()
 		load = func() error { return b.loadFence(n) }
 	case KindConsumer:
-		c := &Consumer{ConsumerKey: decodeConsumerKey(in), Spans: decodeSpans(in), Declared: in.Bool()}
+		c := &Consumer{ConsumerKey: decodeConsumerKey(in), RetentionPeriods: decodeRetentionPeriods(in), Declared: in.Bool()}
 		load = func() error { return b.loadConsumer(c) }
 	case KindRecord:
 		r := decodeRecord(in)
@@ -109,7 +109,7 @@ func (b *Inbox) loadFence(n uint64) error {
 }
 
 func (b *Inbox) loadConsumer(c *Consumer) error {
-	if p := c.Spans.check(); p != nil || c.Name == "" {
+	if p := c.RetentionPeriods.check(); p != nil || c.Name == "" {
 		return fmt.Errorf("consumer %q has an empty name or invalid retention periods", c.Name)
 	}
 	if !b.consumers.Push(c.ConsumerKey, c) {
@@ -135,7 +135,7 @@ func (b *Inbox) bindConsumer(c *ConsumerKey, times ...uint64) error {
 }
 
 func (b *Inbox) checkRecord(r *Record) error {
-	if err := b.bindConsumer(&r.ConsumerKey, r.Lease, r.FirstTime, r.FirstWall, r.Span, r.Since); err != nil {
+	if err := b.bindConsumer(&r.ConsumerKey, r.Lease, r.FirstTime, r.FirstWall, r.IdempotencyWindow, r.Since); err != nil {
 		return err
 	}
 	if r.Fence > b.fence || !r.valid() {
@@ -180,7 +180,7 @@ func (r *Record) valid() bool {
 	case r.State != Completed && (stored || r.ResultGone || r.Succeeded), r.ResultGone && stored:
 		return false
 	}
-	return r.External || (!r.MaybeSent && r.Span == 0 && r.FirstTime == 0 && r.FirstWall == 0)
+	return r.External || (!r.MaybeSent && r.IdempotencyWindow == 0 && r.FirstTime == 0 && r.FirstWall == 0)
 }
 
 func (b *Inbox) loadEntity(e *Entity) error {

@@ -122,7 +122,7 @@ func (w *world) run(commands ...fsm.Command) {
 
 func (w *world) retain(consumer string, records, results time.Duration) {
 	c := inbox.Call{Kind: inbox.SetConsumer, Key: inbox.Key{ConsumerKey: inbox.ConsumerKey{Name: consumer}}, Declared: true,
-		Spans: inbox.Spans{Retention: clusterTime(records), ResultRetention: clusterTime(results), EntityRetention: 1}}
+		Periods: inbox.RetentionPeriods{Retention: clusterTime(records), ResultRetention: clusterTime(results), EntityRetention: 1}}
 	w.run(fsm.Command{Kind: fsm.Kind(c.Kind), Inbox: &c})
 }
 

@@ -50,7 +50,7 @@ func process(consumer, message string, result []byte) fsm.Item {
 
 func declare(consumer string, retention, resultRetention uint64) fsm.Item {
 	return item(inbox.Call{Kind: inbox.SetConsumer, Key: keyOf(consumer, ""), Declared: true,
-		Spans: inbox.Spans{Retention: retention, ResultRetention: resultRetention}})
+		Periods: inbox.RetentionPeriods{Retention: retention, ResultRetention: resultRetention}})
 }
 
 func backupOf(t require.TestingT, s *fsm.State) []byte {

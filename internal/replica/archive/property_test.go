@@ -148,7 +148,7 @@ func (s *simulation) randomCall(box *inbox.Inbox, consumer string) inbox.Call {
 		retention := max(1, 10*r.Uint64N(pick[uint64](r, 5, 50)))
 		c.Kind, c.Message, c.Declared = inbox.SetConsumer, "", r.IntN(6) > 0
 		if c.Declared {
-			c.Spans = inbox.Spans{Retention: retention, ResultRetention: pick(r, retention, 1+r.Uint64N(retention), max(1, r.Uint64N(retention)/10*10))}
+			c.Periods = inbox.RetentionPeriods{Retention: retention, ResultRetention: pick(r, retention, 1+r.Uint64N(retention), max(1, r.Uint64N(retention)/10*10))}
 		}
 	case known != nil && known.State == inbox.InProgress && r.IntN(2) == 0:
 		c.Kind, c.Fence, c.Result = inbox.Complete, known.Fence, result
@@ -232,7 +232,7 @@ func (s *simulation) noteChanges(before, after *inbox.Inbox) {
 	s.note("several archived records expired", before.Extent().Len() > after.Extent().Len()+uint64(len(consumers)))
 	before.Consumers(inbox.ConsumerKey{}, func(old *inbox.Consumer) bool {
 		c, ok := after.Consumer(old.ConsumerKey)
-		s.note("retention changed with tail", ok && c.Spans != old.Spans && after.TailLen() > 0)
+		s.note("retention changed with tail", ok && c.RetentionPeriods != old.RetentionPeriods && after.TailLen() > 0)
 		return true
 	})
 }

@@ -33,7 +33,7 @@ func newFakeInbox() *fakeInbox {
 }
 
 func (f *fakeInbox) Consumer(k inbox.ConsumerKey) (*inbox.Consumer, bool) {
-	return &inbox.Consumer{ConsumerKey: k, Spans: inbox.Spans{Retention: uint64(time.Hour.Milliseconds())}}, true
+	return &inbox.Consumer{ConsumerKey: k, RetentionPeriods: inbox.RetentionPeriods{Retention: uint64(time.Hour.Milliseconds())}}, true
 }
 
 func (f *fakeInbox) ScopeUsage(s inbox.Scope) inbox.Usage { return f.scopes[s] }

@@ -213,10 +213,10 @@ func declaredIn(x *inbox.Call) (list []string) {
 			list = append(list, fmt.Sprintf("%s=%d", name, ms))
 		}
 	}
-	add("retention_ms", x.Spans.Retention)
-	add("result_retention_ms", x.Spans.ResultRetention)
-	add("redelivery_horizon_ms", x.Spans.Horizon)
-	add("entity_retention_ms", x.Spans.EntityRetention)
+	add("retention_ms", x.Periods.Retention)
+	add("result_retention_ms", x.Periods.ResultRetention)
+	add("redelivery_horizon_ms", x.Periods.Horizon)
+	add("entity_retention_ms", x.Periods.EntityRetention)
 	return list
 }
 

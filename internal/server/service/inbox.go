@@ -87,7 +87,7 @@ func beginOf(x *inbox.Call, m *kvoncev1.Begin) error {
 		return invalid("owner", "has %d bytes, must have %d", len(m.GetOwner()), len(x.Owner))
 	}
 	x.Kind, x.Owner = inbox.Begin, [16]byte(m.GetOwner())
-	x.Lease, x.External, x.Span, x.Alone = m.GetLeaseMs(), m.GetExternal(), m.GetSpanMs(), m.GetAlone()
+	x.Lease, x.External, x.IdempotencyWindow, x.Alone = m.GetLeaseMs(), m.GetExternal(), m.GetSpanMs(), m.GetAlone()
 	setDelivery(x, m.GetDelivery())
 	return nil
 }
@@ -108,7 +108,7 @@ func operatorCallOf(x *inbox.Call, m *kvoncev1.InboxCall) error {
 		x.Kind = inbox.SetConsumer
 		if s := k.SetConsumer.GetSpans(); s != nil {
 			x.Declared = true
-			x.Spans = inbox.Spans{Retention: s.GetRetentionMs(), ResultRetention: s.GetResultRetentionMs(),
+			x.Periods = inbox.RetentionPeriods{Retention: s.GetRetentionMs(), ResultRetention: s.GetResultRetentionMs(),
 				Horizon: s.GetRedeliveryHorizonMs(), EntityRetention: s.GetEntityRetentionMs()}
 		}
 	case *kvoncev1.InboxCall_Redrive:

@@ -12,9 +12,9 @@ type Result struct {
 	registry.Decision
 	// Time is the cluster time after the entry was applied, in milliseconds.
 	Time uint64
-	// Claim is set if the item was a digest claim. The node must compare the claimed digest with
+	// DigestReport is set if the item was a digest claim. The node must compare the claimed digest with
 	// its own.
-	Claim *Claim
+	DigestReport *DigestReport
 	// Retry is true if the response did not fit in the entry's memory budget and the caller can
 	// safely get the response by sending the same request again. The Outcome field shows whether
 	// this attempt ran.
@@ -164,9 +164,9 @@ func (a *applier) item(item *Item) {
 		a.unregistered(item.Command)
 	case item.Kind == ItemNode:
 		a.node(&item.Node)
-	case item.Kind == ItemClaim:
+	case item.Kind == ItemDigestReport:
 		a.add(registry.Decision{Code: registry.Done, Outcome: registry.Applied})
-		a.lastResult().Claim = &item.Claim
+		a.lastResult().DigestReport = &item.DigestReport
 	default:
 		a.add(failure(UnknownCommand))
 	}

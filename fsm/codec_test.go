@@ -44,7 +44,7 @@ func entryWithAllItems() *Entry {
 		{Kind: ItemUnregistered, Command: message(begin).Encode()},
 		{Kind: ItemGenesis, Genesis: Genesis{ClusterName: "c", ClusterID: ID{1}, Settings: formatDefaults()}},
 		{Kind: ItemNode, Node: Node{ID: "n1", DirectoryID: ID{2}, RaftAddress: "r", ClientAddress: "c", HTTPAddress: "h", Version: "v", FeatureLevel: 1}},
-		{Kind: ItemClaim, Claim: Claim{Index: 4, Sum: 5, Scheme: DigestScheme}},
+		{Kind: ItemDigestReport, DigestReport: DigestReport{Index: 4, Sum: 5, Scheme: DigestScheme}},
 		{Kind: 40, Command: []byte("of a later version")},
 	}}
 }

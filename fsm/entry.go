@@ -44,8 +44,8 @@ const (
 	ItemGenesis      ItemKind = 5
 	ItemNode         ItemKind = 6
 	// ItemRegisterAs is like ItemRegister, but also carries the registration's user and reserve.
-	ItemRegisterAs ItemKind = 7
-	ItemClaim      ItemKind = 64
+	ItemRegisterAs   ItemKind = 7
+	ItemDigestReport ItemKind = 64
 )
 
 // Item is one element of an entry's batch. Only the field that corresponds to Kind is set.
@@ -55,19 +55,19 @@ type Item struct {
 	Register registry.Registration
 	Close    Close
 	// Command is an encoded unregistered command, or the raw body of an item of unknown kind.
-	Command []byte
-	Genesis Genesis
-	Node    Node
-	Claim   Claim
+	Command      []byte
+	Genesis      Genesis
+	Node         Node
+	DigestReport DigestReport
 }
 
 // DigestScheme identifies the algorithm of [State.Digest]. Digests are comparable only if they use
 // the same scheme.
 const DigestScheme = 1
 
-// Claim records the state digest that a majority of voters reported for an earlier entry. It does
+// DigestReport records the state digest that a majority of voters reported for an earlier entry. It does
 // not change the state. A node whose own digest differs must stop.
-type Claim struct {
+type DigestReport struct {
 	Index, Sum uint64
 	Scheme     byte
 }
@@ -185,9 +185,9 @@ func (it *Item) appendBody(b []byte) []byte {
 		return it.Genesis.append(b)
 	case ItemNode:
 		return it.Node.Append(b)
-	case ItemClaim:
-		b = append(b, it.Claim.Scheme)
-		return canon.AppendUint(canon.AppendUint(b, it.Claim.Index), it.Claim.Sum)
+	case ItemDigestReport:
+		b = append(b, it.DigestReport.Scheme)
+		return canon.AppendUint(canon.AppendUint(b, it.DigestReport.Index), it.DigestReport.Sum)
 	}
 	return append(b, it.Command...)
 }
@@ -289,8 +289,8 @@ func decodeItem(r *canon.Reader) (item Item) {
 		item.Genesis = decodeGenesis(body)
 	case ItemNode:
 		item.Node = *decodeNode(body)
-	case ItemClaim:
-		item.Claim = decodeClaim(body)
+	case ItemDigestReport:
+		item.DigestReport = decodeDigestReport(body)
 	default:
 		// The item is an unregistered command, or has an unknown kind from a later version. Keep
 		// its raw body.
@@ -317,11 +317,11 @@ func decodeClose(r *canon.Reader) (c Close) {
 	return c
 }
 
-func decodeClaim(r *canon.Reader) (claim Claim) {
-	claim.Scheme = r.Byte()
-	claim.Index = r.Uint()
-	claim.Sum = r.Uint()
-	return claim
+func decodeDigestReport(r *canon.Reader) (report DigestReport) {
+	report.Scheme = r.Byte()
+	report.Index = r.Uint()
+	report.Sum = r.Uint()
+	return report
 }
 
 func decodeRegistration(r *canon.Reader) (reg registry.Registration) {

@@ -70,7 +70,7 @@ func (c *Cluster) expire(id uint64) error {
 			return err
 		}
 		request := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: &kvoncev1.Command{Kind: kind}}}
-		caller, done := transport.Caller{Claim: access.Claim{Local: true}}, make(chan *kvoncev1.Response, 1)
+		caller, done := transport.Caller{Credentials: access.Credentials{Local: true}}, make(chan *kvoncev1.Response, 1)
 		leader.service().Do(caller, request, func(r *kvoncev1.Response) { done <- r })
 		switch r := <-done; {
 		case r.GetCode() == kvoncev1.Code_OK && !r.GetCommand().GetOps()[0].GetMore():

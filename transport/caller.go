@@ -26,8 +26,8 @@ type Caller struct {
 	// Registrar is the host or IPv6 network of an anonymous caller. It selects the rate limit that
 	// applies to the caller's registrations.
 	Registrar string
-	// Claim holds the caller's credentials: a token, a client certificate, or both.
-	Claim access.Claim
+	// Credentials holds the caller's credentials: a token, a client certificate, or both.
+	Credentials access.Credentials
 	// Session is a number that no other session of this process has, or 0 for a request outside a
 	// session. It distinguishes callers that share a connection.
 	Session uint64
@@ -43,7 +43,7 @@ func (s *Server) greet(ctx context.Context, h *kvoncev1.Hello) (Caller, *kvoncev
 		s.pools.InvalidRequests.Add(1)
 		return Caller{}, rejectHello(err.Error())
 	}
-	c := Caller{Registrar: registrar(ctx), Claim: ClaimOf(ctx), Session: lastSession.Add(1)}
+	c := Caller{Registrar: registrar(ctx), Credentials: CredentialsOf(ctx), Session: lastSession.Add(1)}
 	if h.GetClientId() != 0 {
 		c.ClientID, c.Verifier = h.GetClientId(), sha256.Sum256(h.GetSecret())
 	}

@@ -11,16 +11,16 @@ import (
 	"github.com/kvonce/kvonce/internal/state/access"
 )
 
-type claimKey struct{}
+type credentialsKey struct{}
 
-// WithClaim attaches the caller's credentials to a call that does not arrive over gRPC.
-func WithClaim(ctx context.Context, c access.Claim) context.Context {
-	return context.WithValue(ctx, claimKey{}, c)
+// WithCredentials attaches the caller's credentials to a call that does not arrive over gRPC.
+func WithCredentials(ctx context.Context, c access.Credentials) context.Context {
+	return context.WithValue(ctx, credentialsKey{}, c)
 }
 
-// ClaimOf returns the caller's credentials, from WithClaim or from gRPC metadata and TLS state.
-func ClaimOf(ctx context.Context) access.Claim {
-	if c, ok := ctx.Value(claimKey{}).(access.Claim); ok {
+// CredentialsOf returns the caller's credentials, from WithCredentials or from gRPC metadata and TLS state.
+func CredentialsOf(ctx context.Context) access.Credentials {
+	if c, ok := ctx.Value(credentialsKey{}).(access.Credentials); ok {
 		return c
 	}
 	var authorization, name, address string
@@ -33,7 +33,7 @@ func ClaimOf(ctx context.Context) access.Claim {
 			name = NameIn(&info.State)
 		}
 	}
-	c := access.ClaimOf(authorization, name)
+	c := access.CredentialsOf(authorization, name)
 	c.Address = address
 	return c
 }

@@ -36,7 +36,7 @@ type UserNamer interface {
 //
 // The limit is part of the node's pools, so it covers all ports together.
 func LimitRegistration(b Backend, pools *budget.Node, c Caller, m *kvoncev1.Register) *kvoncev1.Response {
-	key := cmp.Or(c.Registrar, registrarAt(c.Claim.Address))
+	key := cmp.Or(c.Registrar, registrarAt(c.Credentials.Address))
 	if users, ok := b.(UserNamer); ok {
 		if name := users.UserOf(c); name != "" {
 			key = "user " + name

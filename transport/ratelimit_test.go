@@ -46,12 +46,12 @@ func TestRegistrationsOverRateLimitAreRejected(t *testing.T) {
 // certUserBackend uses the name in a client certificate as the user name.
 type certUserBackend struct{ Backend }
 
-func (certUserBackend) UserOf(c Caller) string { return c.Claim.Name }
+func (certUserBackend) UserOf(c Caller) string { return c.Credentials.Name }
 
 func TestUsersHaveSeparateRateLimits(t *testing.T) {
 	s := &Server{pools: budget.NewNode(0, nil), backend: certUserBackend{}}
 	refused := func(user, address string) bool {
-		return LimitRegistration(s.backend, s.pools, Caller{Registrar: address, Claim: access.Claim{Name: user}}, &kvoncev1.Register{}) != nil
+		return LimitRegistration(s.backend, s.pools, Caller{Registrar: address, Credentials: access.Credentials{Name: user}}, &kvoncev1.Register{}) != nil
 	}
 	later := time.Now().Add(time.Hour)
 	for s.pools.RegistrationRate.Allow("proxy", later) || s.pools.RegistrationRate.Allow("user bob", later) {

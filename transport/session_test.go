@@ -68,7 +68,7 @@ func TestCallerIdentityIsTakenFromHello(t *testing.T) {
 	w := b.waitFor(t, 1)[0]
 	require.NotZero(t, w.caller.Session)
 	w.caller.Session = 0
-	require.Equal(t, Caller{ClientID: 7, Verifier: sha256.Sum256([]byte("sixteen byte key")), Registrar: "bufconn", Claim: access.Claim{Address: "bufconn"}}, w.caller)
+	require.Equal(t, Caller{ClientID: 7, Verifier: sha256.Sum256([]byte("sixteen byte key")), Registrar: "bufconn", Credentials: access.Credentials{Address: "bufconn"}}, w.caller)
 	w.ok(1)
 	require.EqualValues(t, 5, recvResponses(t, stream, 1)[0].GetTag())
 }

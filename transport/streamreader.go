@@ -44,7 +44,7 @@ type streamReader struct {
 }
 
 func (s *Server) newStreamReader(ctx context.Context, receive func(any) error) *streamReader {
-	user := s.pools.UserOf(ClaimOf(ctx))
+	user := s.pools.UserOf(CredentialsOf(ctx))
 	return &streamReader{ctx: ctx, stream: s.rawStreamOf(ctx, receive), conn: connOf(ctx), limits: &s.limits,
 		requests: s.pools.RequestBytes.For(user), responses: s.pools.ResponseBytes.For(user)}
 }

@@ -33,11 +33,11 @@ type digests struct {
 	lastChange uint64 // index of the last entry that holds anything other than digest claims
 }
 
-func (d *digests) add(index, sum uint64, claim bool) {
+func (d *digests) add(index, sum uint64, reported bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.ring[index%retainedDigests] = struct{ index, sum uint64 }{index, sum}
-	if !claim {
+	if !reported {
 		d.lastChange = index
 	}
 }
@@ -71,7 +71,7 @@ type digestChecker struct {
 	machine       *machine
 	remotes       Remotes
 	log           *slog.Logger
-	lastClaimed   uint64    // index of the last entry for which a quorum agreed on the digest
+	lastReported  uint64    // index of the last entry for which a quorum agreed on the digest
 	lastQuery     time.Time // when the voters were last queried
 	alarms        atomic.Uint64
 	// completed is the time at which a quorum last agreed on a digest, or nil if that has not
@@ -106,7 +106,7 @@ func (a *digestChecker) setMismatch(alarm bool) {
 
 // recordAgreement records that a quorum has the same state at index.
 func (a *digestChecker) recordAgreement(index uint64) {
-	a.lastClaimed = index
+	a.lastReported = index
 	a.completed.Store(new(time.Now()))
 	a.setMismatch(false)
 }
@@ -126,19 +126,19 @@ func (a *digestChecker) mayInstall() error {
 	return nil
 }
 
-// claim returns the digest that a quorum of voters reports for the last change, if the state has
+// report returns the digest that a quorum of voters reports for the last change, if the state has
 // changed since the previous claim. If a quorum responds but does not agree, there is no way to
 // know which state is correct, so claim raises the alarm and returns false.
-func (a *digestChecker) claim(ctx context.Context) (c fsm.Claim, ok bool) {
+func (a *digestChecker) report(ctx context.Context) (c fsm.DigestReport, ok bool) {
 	index := a.machine.digests.changed()
-	if index == 0 || index == a.lastClaimed || time.Since(a.lastQuery) < digestCheckInterval {
+	if index == 0 || index == a.lastReported || time.Since(a.lastQuery) < digestCheckInterval {
 		return c, false
 	}
 	a.lastQuery = time.Now()
 	reports, voters := a.collectDigests(ctx, index)
 	if sum, agreed := quorumDigest(reports, voters); agreed {
 		a.recordAgreement(index)
-		return fsm.Claim{Index: index, Sum: sum, Scheme: fsm.DigestScheme}, true
+		return fsm.DigestReport{Index: index, Sum: sum, Scheme: fsm.DigestScheme}, true
 	}
 	if len(reports) > voters/2 {
 		a.alarms.Add(1)

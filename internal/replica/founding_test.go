@@ -35,7 +35,7 @@ func TestInitialAuthCreatesRootWithoutAToken(t *testing.T) {
 		request := &kvoncev1.AddAdministratorRequest{User: "root", TokenHash: []byte(access.HashOf("first"))}
 		_, err := leader.Service.Admin(slog.New(slog.DiscardHandler)).AddAdministrator(t.Context(), request)
 		require.NoError(t, err)
-		root := transport.Caller{Claim: access.ClaimOf("Bearer first", "")}
+		root := transport.Caller{Credentials: access.CredentialsOf("Bearer first", "")}
 		require.Equal(t, kvoncev1.Code_OK, leader.Do(root, Put("k", "v")).GetCode())
 	})
 }

@@ -192,8 +192,8 @@ func (l *leadership) housekeeping(ctx context.Context) {
 		item := l.settingsForLevel(view, level)
 		l.propose.Propose(Proposal{Internal: true, NewLevel: level, Item: item, Reply: func(fsm.Result, error) {}})
 	}
-	if claim, ok := l.digestCheck.claim(ctx); ok {
-		l.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemClaim, Claim: claim})
+	if report, ok := l.digestCheck.report(ctx); ok {
+		l.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemDigestReport, DigestReport: report})
 	}
 }
 

@@ -245,8 +245,8 @@ func (m *machine) applyEntry(l *raft.Log) applied {
 	}
 	m.appliedBytes.Add(int64(len(l.Data)))
 	m.collectMutations()
-	m.digests.add(l.Index, m.state.Digest(), onlyClaims(results))
-	m.verifyClaims(results)
+	m.digests.add(l.Index, m.state.Digest(), onlyDigestReports(results))
+	m.verifyDigestReports(results)
 	return applied{results: results, err: err}
 }
 
@@ -262,10 +262,10 @@ func (m *machine) collectMutations() {
 	}
 }
 
-// verifyClaims stops the node if its state digest differs from a digest that a quorum has reported.
-func (m *machine) verifyClaims(results []fsm.Result) {
+// verifyDigestReports stops the node if its state digest differs from a digest that a quorum has reported.
+func (m *machine) verifyDigestReports(results []fsm.Result) {
 	for i := range results {
-		c := results[i].Claim
+		c := results[i].DigestReport
 		if c == nil || c.Scheme != fsm.DigestScheme {
 			continue
 		}
@@ -276,10 +276,10 @@ func (m *machine) verifyClaims(results []fsm.Result) {
 	}
 }
 
-// onlyClaims reports whether an entry's results consist only of digest claims.
-func onlyClaims(results []fsm.Result) bool {
+// onlyDigestReports reports whether an entry's results consist only of digest claims.
+func onlyDigestReports(results []fsm.Result) bool {
 	for i := range results {
-		if results[i].Claim == nil {
+		if results[i].DigestReport == nil {
 			return false
 		}
 	}

@@ -52,7 +52,7 @@ func (b *backlog) finish(t *testing.T) (indexes []uint64) {
 }
 
 func connection(address string) transport.Caller {
-	return transport.Caller{Claim: access.Claim{Address: address}}
+	return transport.Caller{Credentials: access.Credentials{Address: address}}
 }
 
 func TestOtherCallersAndKeepalivesOvertakeABacklog(t *testing.T) {

@@ -35,7 +35,7 @@ type digestCheck struct {
 	ring [retainedDigests]digestAt
 	// verified is the last point that matched any digest, and claimed the last that matched a
 	// claim.
-	verified, claimed Point
+	verified, reported Point
 	// doubt is the first mismatch that nothing has refuted, and doubted the index of the last.
 	doubt   error
 	doubted uint64
@@ -76,20 +76,20 @@ func (d *digestCheck) confirm(p Point) {
 	}
 }
 
-func (d *digestCheck) claim(c *fsm.Claim) error {
+func (d *digestCheck) digestReport(c *fsm.DigestReport) error {
 	own, known := d.at(c.Index)
 	if !known || c.Scheme != fsm.DigestScheme {
 		return nil
 	}
 	if own.sum == c.Sum {
-		d.claimed = own.Point
+		d.reported = own.Point
 		d.confirm(own.Point)
 		return nil
 	}
 	mismatch := fmt.Errorf("a majority of the voters had digest %016x at index %d, but the replayed state has %016x",
 		c.Sum, c.Index, own.sum)
 	if !d.lenient {
-		return &digestError{mismatch, d.claimed}
+		return &digestError{mismatch, d.reported}
 	}
 	if d.doubted = max(d.doubted, c.Index); d.doubt == nil {
 		d.doubt = mismatch

@@ -80,8 +80,8 @@ func (w *world) putUpTo(last uint64) {
 	}
 }
 
-func (w *world) claim(index, sum uint64) {
-	w.add(fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemClaim, Claim: fsm.Claim{Index: index, Sum: sum, Scheme: fsm.DigestScheme}}}})
+func (w *world) digestReport(index, sum uint64) {
+	w.add(fsm.Entry{Items: []fsm.Item{{Kind: fsm.ItemDigestReport, DigestReport: fsm.DigestReport{Index: index, Sum: sum, Scheme: fsm.DigestScheme}}}})
 }
 
 func put(key string) fsm.Command {

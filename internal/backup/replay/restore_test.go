@@ -150,7 +150,7 @@ func TestRangeWithoutAUsableBaseNamesTheEarlierRange(t *testing.T) {
 
 func TestRecordedDigestIsAnErrorUnlessRefuted(t *testing.T) {
 	w := newWorld(t, 8)
-	w.claim(7, w.states[7].Digest()) // 9
+	w.digestReport(7, w.states[7].Digest()) // 9
 	w.putUpTo(12)
 	w.base(1)
 	w.ship(2, 4)
@@ -175,9 +175,9 @@ func TestRecordedDigestIsAnErrorUnlessRefuted(t *testing.T) {
 
 func TestClaimOutweighsTheDigestsOfOneNode(t *testing.T) {
 	w := newWorld(t, 3)
-	w.claim(3, w.states[3].Digest())
+	w.digestReport(3, w.states[3].Digest())
 	w.putUpTo(7)
-	w.claim(7, 1)
+	w.digestReport(7, 1)
 	w.base(1)
 	w.ship(2, 6, 8)
 	w.requireStopsAt(latest, 3, "a majority of the voters had digest 0000000000000001 at index 7")

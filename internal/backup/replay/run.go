@@ -34,7 +34,7 @@ type run struct {
 
 // replay applies the log to the loaded base until the target is reached.
 func (r *run) replay(ctx context.Context, from Base) error {
-	r.digests.verified, r.digests.claimed, r.applied = from.Point(), from.Point(), from.Point()
+	r.digests.verified, r.digests.reported, r.applied = from.Point(), from.Point(), from.Point()
 	r.digests.add(r.applied, r.state.Digest())
 	r.passBases()
 	if r.index == from.Index {
@@ -162,8 +162,8 @@ func (r *run) apply(e *raft.Log, s history.Segment) error {
 		return nil
 	}
 	for i := range results {
-		if c := results[i].Claim; c != nil {
-			if err := r.digests.claim(c); err != nil {
+		if c := results[i].DigestReport; c != nil {
+			if err := r.digests.digestReport(c); err != nil {
 				return err
 			}
 		}

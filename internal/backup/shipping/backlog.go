@@ -97,7 +97,7 @@ func isWrite(e *raft.Log) bool {
 	}
 	entry, err := fsm.DecodeEntry(e.Data)
 	return err != nil || entry.NewLevel > 0 ||
-		slices.ContainsFunc(entry.Items, func(it fsm.Item) bool { return it.Kind != fsm.ItemClaim })
+		slices.ContainsFunc(entry.Items, func(it fsm.Item) bool { return it.Kind != fsm.ItemDigestReport })
 }
 
 // firstOnDisk returns the index at which the replica's log begins, even if the log is empty.

@@ -122,7 +122,7 @@ func (r *request) findOperation() *problem.Details {
 func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-cache")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	in := &request{Request: r, asJSON: prefersJSON(r.Header), user: a.pools.UserOf(transport.ClaimOf(r.Context()))}
+	in := &request{Request: r, asJSON: prefersJSON(r.Header), user: a.pools.UserOf(transport.CredentialsOf(r.Context()))}
 	if p := a.serve(w, in); p != nil {
 		a.errors.WithLabelValues(p.Code).Inc()
 		in.fail(w, p)

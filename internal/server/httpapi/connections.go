@@ -53,7 +53,7 @@ func (a *api) fromOperator(r *http.Request) bool {
 	case resource == "watch": // It would hold the slot indefinitely.
 		return false
 	case applicationRoutes[resource], applicationRoutes[resource+"/"+action]:
-		return a.pools.UserOf(access.ClaimOf(r.Header.Get("Authorization"), transport.NameIn(r.TLS))).Operator
+		return a.pools.UserOf(access.CredentialsOf(r.Header.Get("Authorization"), transport.NameIn(r.TLS))).Operator
 	}
 	return true
 }

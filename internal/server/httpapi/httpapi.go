@@ -126,9 +126,9 @@ func NewServer(n Node, metrics *prometheus.Registry, options ...Option) *http.Se
 // would treat a//b and a/b as the same key.
 func route(n Node, metrics, api http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		claim := access.ClaimOf(r.Header.Get("Authorization"), transport.NameIn(r.TLS))
-		claim.Address = r.RemoteAddr
-		ctx := propagation.TraceContext{}.Extract(transport.WithClaim(r.Context(), claim), propagation.HeaderCarrier(r.Header))
+		creds := access.CredentialsOf(r.Header.Get("Authorization"), transport.NameIn(r.TLS))
+		creds.Address = r.RemoteAddr
+		ctx := propagation.TraceContext{}.Extract(transport.WithCredentials(r.Context(), creds), propagation.HeaderCarrier(r.Header))
 		r = r.WithContext(ctx)
 		path := idempotencykey.SentPath(r.URL)
 		switch {

@@ -233,7 +233,7 @@ func TestEphemeralKeysAndLocksOverHTTP(t *testing.T) {
 func changeAccess(t *testing.T, cluster *memcluster.Cluster, changes string) {
 	r := &kvoncev1.Request{}
 	require.NoError(t, prototext.Unmarshal([]byte("unregistered {change_access {"+changes+"}}"), r))
-	out := cluster.Leader().Do(transport.Caller{Claim: access.Claim{Local: true}}, r)
+	out := cluster.Leader().Do(transport.Caller{Credentials: access.Credentials{Local: true}}, r)
 	require.Equal(t, kvoncev1.Code_OK, out.GetCode(), out.GetMessage())
 	for _, m := range cluster.Nodes {
 		cluster.Applied(m, cluster.Leader())

@@ -113,7 +113,7 @@ func (n *Node) backUp(ctx context.Context, store *backup.Store, now time.Time) e
 	defer n.backupIO.End()
 	err := store.Add(now, func(file io.Writer) error {
 		return nonblock.Copy(ctx, io.MultiWriter(file, written), backupStallTimeout, &n.backupIO, func(w io.Writer) error {
-			return n.service.SaveSnapshot(transport.WithClaim(ctx, access.Claim{Local: true}), &kvoncev1.SaveSnapshotRequest{}, w)
+			return n.service.SaveSnapshot(transport.WithCredentials(ctx, access.Credentials{Local: true}), &kvoncev1.SaveSnapshotRequest{}, w)
 		})
 	})
 	if err == nil {

@@ -29,7 +29,7 @@ func (c *netCluster) mustCallAsAdmin(r *kvoncev1.Request) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
 		c.elect()
-		return c.nodes[0].node.Service().Call(transport.WithClaim(c.t.Context(), access.Claim{Local: true}), r).GetCode() == kvoncev1.Code_OK
+		return c.nodes[0].node.Service().Call(transport.WithCredentials(c.t.Context(), access.Credentials{Local: true}), r).GetCode() == kvoncev1.Code_OK
 	}, testTimeout, poll)
 }
 
@@ -59,7 +59,7 @@ func TestAuthIsEnforcedBeforeLogIsApplied(t *testing.T) {
 		s := m.node.Service()
 		require.True(t, s.MetricsClosed())
 		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, s.CheckPermission(t.Context(), access.Operate, "/metrics").GetCode())
-		require.Nil(t, s.CheckPermission(transport.WithClaim(t.Context(), access.ClaimOf("Bearer "+rootToken, "")), access.Operate, "/metrics"))
+		require.Nil(t, s.CheckPermission(transport.WithCredentials(t.Context(), access.CredentialsOf("Bearer "+rootToken, "")), access.Operate, "/metrics"))
 	}
 	m.loseSnapshots(t)
 	c.start(m)

@@ -104,10 +104,10 @@ func (a *admin) AddAdministrator(ctx context.Context, r *kvoncev1.AddAdministrat
 
 // AuditAdmin records a command that came through the local admin socket.
 func (s *Service) AuditAdmin(ctx context.Context, err error, action string, about ...string) {
-	s.recordAudit(transport.WithClaim(ctx, access.Claim{Local: true}), err, action, about...)
+	s.recordAudit(transport.WithCredentials(ctx, access.Credentials{Local: true}), err, action, about...)
 }
 
 // callLocally runs a command on behalf of the local operator, who has all permissions.
 func (s *Service) callLocally(ctx context.Context, c *kvoncev1.Command) *kvoncev1.Response {
-	return s.Call(transport.WithClaim(ctx, access.Claim{Local: true}), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
+	return s.Call(transport.WithCredentials(ctx, access.Credentials{Local: true}), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}})
 }

@@ -28,7 +28,7 @@ func (q *requestHandler) audited(
 	if q.audit == nil {
 		return reply
 	}
-	caller := q.callerEvent(c.Claim) // Look up the user first, because the request may delete that user.
+	caller := q.callerEvent(c.Credentials) // Look up the user first, because the request may delete that user.
 	return func(out *kvoncev1.Response) {
 		for i, e := range q.auditEvents(r, out) {
 			out := responseAt(out, i)
@@ -63,13 +63,13 @@ func decided(out *kvoncev1.Response) bool {
 }
 
 // callerEvent returns an audit event with the caller's user name and address.
-func (q *requestHandler) callerEvent(claim access.Claim) audit.Event {
-	if claim.Local {
+func (q *requestHandler) callerEvent(creds access.Credentials) audit.Event {
+	if creds.Local {
 		return audit.Event{Address: "local"}
 	}
-	e := audit.Event{Address: claim.Address}
+	e := audit.Event{Address: creds.Address}
 	view := q.replica.View()
-	if u, ok := view.Access().Who(claim, view.Time()); ok {
+	if u, ok := view.Access().Who(creds, view.Time()); ok {
 		e.User = u.Name
 	}
 	return e
@@ -251,7 +251,7 @@ func (s *Service) recordAudit(ctx context.Context, err error, action string, abo
 	if q == nil || q.audit == nil || errors.Is(err, errNotReady) || status.Code(err) == codes.FailedPrecondition {
 		return
 	}
-	e := q.callerEvent(transport.ClaimOf(ctx))
+	e := q.callerEvent(transport.CredentialsOf(ctx))
 	about = slices.DeleteFunc(about, func(name string) bool { return name == "" }) // drop omitted arguments
 	e.Action, e.About, e.Outcome, e.Code = action, about, kvoncev1.Outcome_REFUSED.String(), kvoncev1.Code_NOT_ALLOWED.String()
 	switch status.Code(err) {

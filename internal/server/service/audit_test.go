@@ -58,7 +58,7 @@ func withAuditLog(t *testing.T, writes bool, test func(t *testing.T, c *Cluster,
 func contextAs(t *testing.T, token string) context.Context {
 	c := bearer(token)
 	c.Address = "10.0.0.7:999"
-	return transport.WithClaim(t.Context(), c)
+	return transport.WithCredentials(t.Context(), c)
 }
 
 func TestAuditLogRecordsEachActionOnce(t *testing.T) {

@@ -26,23 +26,23 @@ func TestAuthenticationErrorsExplainTheirCause(t *testing.T) {
 		follower := c.Others(l)[0]
 		c.Applied(follower, l) // until it catches up, the follower accepts the revoked token
 
-		for claim, cause := range map[access.Claim]string{
-			{}:                               "no token or client certificate",
-			{Name: "stranger"}:               `common name "stranger" is not a user`,
-			bearer(""):                       "token is malformed",
-			bearer("Bearer chief"):           "token is malformed",
-			access.ClaimOf("Basic abcd", ""): "token is malformed",
-			bearer("typo"):                   "token is not recognized",
-			bearer("reader"):                 "token is not recognized",
-			bearer("temporary"):              "token has expired",
+		for creds, cause := range map[access.Credentials]string{
+			{}:                                     "no token or client certificate",
+			{Name: "stranger"}:                     `common name "stranger" is not a user`,
+			bearer(""):                             "token is malformed",
+			bearer("Bearer chief"):                 "token is malformed",
+			access.CredentialsOf("Basic abcd", ""): "token is malformed",
+			bearer("typo"):                         "token is not recognized",
+			bearer("reader"):                       "token is not recognized",
+			bearer("temporary"):                    "token has expired",
 		} {
 			for _, r := range []*kvoncev1.Request{Get("k"), txn()} {
-				out := l.Do(transport.Caller{Claim: claim}, r)
+				out := l.Do(transport.Caller{Credentials: creds}, r)
 				require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, out.GetCode())
 				require.Contains(t, out.GetMessage(), cause)
 				require.NotRegexp(t, "chief|reader|temporary", out.GetMessage(), "no user or token is disclosed")
 			}
-			_, err := follower.Service.GetSettings(transport.WithClaim(t.Context(), claim), nil)
+			_, err := follower.Service.GetSettings(transport.WithCredentials(t.Context(), creds), nil)
 			require.Equal(t, codes.Unauthenticated, status.Code(err))
 			require.ErrorContains(t, err, cause)
 		}
@@ -66,7 +66,7 @@ func TestPermissionErrorsIncludeUserPermissionAndResource(t *testing.T) {
 			mail:                   `read permission for the messages of consumer "mail"`,
 			changes(enable(false)): `administer permission`,
 		} {
-			out := l.Do(transport.Caller{Claim: bearer("reader")}, r)
+			out := l.Do(transport.Caller{Credentials: bearer("reader")}, r)
 			require.Equal(t, kvoncev1.Code_NOT_ALLOWED, out.GetCode())
 			require.Equal(t, "user reader needs the "+want, out.GetMessage())
 		}

@@ -32,19 +32,19 @@ type permissionError struct {
 
 func (e *permissionError) Error() string { return "user " + e.user + " needs " + e.need.String() }
 
-func callerTo(c access.Claim) *kvoncev1.Caller {
+func callerTo(c access.Credentials) *kvoncev1.Caller {
 	return &kvoncev1.Caller{TokenHash: []byte(c.Token), Name: c.Name, Local: c.Local, Address: c.Address}
 }
 
-func claimFrom(m *kvoncev1.Caller) access.Claim {
-	return access.Claim{Token: access.Hash(m.GetTokenHash()), Name: m.GetName(), Local: m.GetLocal(), Address: m.GetAddress()}
+func credentialsFrom(m *kvoncev1.Caller) access.Credentials {
+	return access.Credentials{Token: access.Hash(m.GetTokenHash()), Name: m.GetName(), Local: m.GetLocal(), Address: m.GetAddress()}
 }
 
 // authorize checks the caller's credentials and permissions against the access rules in one of the
 // replica's states.
-func authorize(r *replica.Replica, view *fsm.State, claim access.Claim, needs ...access.Need) error {
+func authorize(r *replica.Replica, view *fsm.State, creds access.Credentials, needs ...access.Need) error {
 	rules := view.Access()
-	return authorizeAt(rules, tokenTime(r, rules, view.Time()), claim, needs...)
+	return authorizeAt(rules, tokenTime(r, rules, view.Time()), creds, needs...)
 }
 
 // tokenTime returns the time against which tokens expire. Cluster time advances only with log
@@ -59,17 +59,17 @@ func tokenTime(r *replica.Replica, rules *access.Rules, clusterTime uint64) uint
 
 // permits reports whether a caller has the permissions in the given state. It only shapes the
 // handling of a request, which must also pass authorize.
-func permits(view *fsm.State, claim access.Claim, needs ...access.Need) bool {
-	return authorizeAt(view.Access(), view.Time(), claim, needs...) == nil
+func permits(view *fsm.State, creds access.Credentials, needs ...access.Need) bool {
+	return authorizeAt(view.Access(), view.Time(), creds, needs...) == nil
 }
 
-func authorizeAt(rules *access.Rules, now uint64, claim access.Claim, needs ...access.Need) error {
-	if !rules.Enabled || claim.Local {
+func authorizeAt(rules *access.Rules, now uint64, creds access.Credentials, needs ...access.Need) error {
+	if !rules.Enabled || creds.Local {
 		return nil
 	}
-	u, ok := rules.Who(claim, now)
+	u, ok := rules.Who(creds, now)
 	if !ok {
-		return fmt.Errorf("%w: %s", errUnauthenticated, rules.Diagnose(claim))
+		return fmt.Errorf("%w: %s", errUnauthenticated, rules.Diagnose(creds))
 	}
 	for _, n := range needs {
 		if !rules.May(u, n) {
@@ -87,7 +87,7 @@ func (s *Service) UserOf(c transport.Caller) string {
 	if q == nil || !q.replica.View().Access().Enabled {
 		return ""
 	}
-	return q.callerEvent(c.Claim).User
+	return q.callerEvent(c.Credentials).User
 }
 
 // CheckPermission returns nil if the caller has the cluster-wide permission that an HTTP path
@@ -108,22 +108,22 @@ func (s *Service) authorizeCluster(ctx context.Context, permission access.Right)
 
 // authorizeCaller is like authorize, but works on any node and before its state is loaded.
 func (s *Service) authorizeCaller(ctx context.Context, needs ...access.Need) error {
-	claim := transport.ClaimOf(ctx)
-	err := s.checkPolicy(claim, needs)
-	if q := s.started.Load(); q != nil && unknownToken(claim, err) {
+	creds := transport.CredentialsOf(ctx)
+	err := s.checkPolicy(creds, needs)
+	if q := s.started.Load(); q != nil && unknownToken(creds, err) {
 		q.catchUp(ctx)
-		return s.checkPolicy(claim, needs)
+		return s.checkPolicy(creds, needs)
 	}
 	return err
 }
 
-func (s *Service) checkPolicy(claim access.Claim, needs []access.Need) error {
+func (s *Service) checkPolicy(creds access.Credentials, needs []access.Need) error {
 	p := s.policy()
 	now := p.Time
 	if q := s.started.Load(); q != nil {
 		now = tokenTime(q.replica, p.Rules, p.Time)
 	}
-	return authorizeAt(p.Rules, now, claim, needs...)
+	return authorizeAt(p.Rules, now, creds, needs...)
 }
 
 // policy returns the access policy of the current state, or the persisted policy if it is newer.
@@ -154,7 +154,7 @@ func statusOf(err error) error {
 // reauthorization returns a proposal's Recheck function. Callers take turns, so a
 // revocation can be acknowledged while the revoked user's writes are still queued. Call it before
 // admitting the command. It takes the encoded command, which the proposal keeps in memory anyway.
-func (q *requestHandler) reauthorization(claim access.Claim, command []byte) func() error {
+func (q *requestHandler) reauthorization(creds access.Credentials, command []byte) func() error {
 	admittedBy := q.replica.View().Access()
 	return func() error {
 		view := q.replica.View()
@@ -163,18 +163,18 @@ func (q *requestHandler) reauthorization(claim access.Claim, command []byte) fun
 		}
 		c, err := fsm.DecodeCommand(command)
 		if err != nil { // The state machine rejects such a command, so it needs no permission.
-			return authorize(q.replica, view, claim)
+			return authorize(q.replica, view, creds)
 		}
-		return authorize(q.replica, view, claim, needsOf(&c)...)
+		return authorize(q.replica, view, creds, needsOf(&c)...)
 	}
 }
 
 // admitClient authenticates the caller of a request that needs no specific permission.
-func (q *requestHandler) admitClient(claim access.Claim) error {
+func (q *requestHandler) admitClient(creds access.Credentials) error {
 	if err := q.replica.Leads(); err != nil {
 		return err
 	}
-	return authorize(q.replica, q.replica.View(), claim)
+	return authorize(q.replica, q.replica.View(), creds)
 }
 
 // needsOf returns the permissions that a command requires.
@@ -289,7 +289,7 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 // its secret.
 func (q *requestHandler) verifier(c transport.Caller) registry.Verifier {
 	view := q.replica.View()
-	u, ok := view.Access().Who(c.Claim, view.Time())
+	u, ok := view.Access().Who(c.Credentials, view.Time())
 	if !ok {
 		return c.Verifier
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func bearer(token string) access.Claim { return access.ClaimOf("Bearer "+token, "") }
+func bearer(token string) access.Credentials { return access.CredentialsOf("Bearer "+token, "") }
 
 func grant(right kvoncev1.Grant_Right, space kvoncev1.Grant_Space, name string) *kvoncev1.Grant {
 	return &kvoncev1.Grant{Right: right, Space: space, Name: []byte(name), Beginning: name != ""}
@@ -110,7 +110,7 @@ func TestRequestsAreAuthorizedByRole(t *testing.T) {
 		} {
 			for _, who := range []string{"chief", "operator", "reader", "writer", "nobody"} {
 				for _, m := range c.Nodes { // followers forward writes to the leader
-					out := m.Service.Call(transport.WithClaim(t.Context(), bearer(who)), x.request)
+					out := m.Service.Call(transport.WithCredentials(t.Context(), bearer(who)), x.request)
 					denied := out.GetCode() == kvoncev1.Code_NOT_ALLOWED || out.GetCode() == kvoncev1.Code_UNAUTHENTICATED
 					allowed := who == "chief" || slices.Contains(x.allowedUsers, who)
 					require.Equal(t, !allowed, denied, "%s, %s at %s: %v", name, who, m.ID, out)
@@ -123,7 +123,7 @@ func TestRequestsAreAuthorizedByRole(t *testing.T) {
 				}
 			}
 		}
-		out := l.Service.Call(transport.WithClaim(t.Context(), bearer("reader")), Put("a/1", "v"))
+		out := l.Service.Call(transport.WithCredentials(t.Context(), bearer("reader")), Put("a/1", "v"))
 		require.Equal(t, `user reader needs the write permission for key "a/1"`, out.GetMessage())
 	})
 }
@@ -139,7 +139,7 @@ func TestClusterMethodsRequirePermissions(t *testing.T) {
 				require.True(t, f.IsValid(), m.MethodName)
 				// Without a timeout, PromoteMember would keep waiting for a node that does not
 				// exist.
-				ctx, cancel := context.WithTimeout(transport.WithClaim(t.Context(), bearer(who)), time.Second)
+				ctx, cancel := context.WithTimeout(transport.WithCredentials(t.Context(), bearer(who)), time.Second)
 				defer cancel()
 				out := f.Call([]reflect.Value{reflect.ValueOf(ctx), reflect.New(f.Type().In(1).Elem())})
 				err, _ := out[1].Interface().(error)
@@ -169,7 +169,7 @@ func TestChangeThatLocksOutAdministratorsIsRejected(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		try := func(who string, list ...*kvoncev1.AccessChange) kvoncev1.Code {
-			return l.Do(transport.Caller{Claim: bearer(who)}, changes(list...)).GetCode()
+			return l.Do(transport.Caller{Credentials: bearer(who)}, changes(list...)).GetCode()
 		}
 		require.Equal(t, kvoncev1.Code_NO_ADMINISTRATOR, try("anna", enable(true)))
 		require.Equal(t, kvoncev1.Code_OK, try("", user("anna", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...))
@@ -187,10 +187,10 @@ func TestChangeThatLocksOutAdministratorsIsRejected(t *testing.T) {
 func TestConcurrentTokenRemovalsCannotLockOutAdministrators(t *testing.T) {
 	Run(t, 3, Slowly, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
-		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Claim: bearer("chief")}, changes(user("anna", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...)).GetCode())
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Credentials: bearer("chief")}, changes(user("anna", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...)).GetCode())
 		remove := func(who, token string) kvoncev1.Code {
 			gone := &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveToken{RemoveToken: []byte(access.HashOf(token))}}
-			return l.Do(transport.Caller{Claim: bearer(who)}, changes(gone)).GetCode()
+			return l.Do(transport.Caller{Credentials: bearer(who)}, changes(gone)).GetCode()
 		}
 		first := make(chan kvoncev1.Code, 1)
 		go func() { first <- remove("chief", "chief") }()
@@ -209,7 +209,7 @@ func TestG1IdempotencyKeysAreScopedToUsers(t *testing.T) {
 		send := func(m *Node, who, key string) kvoncev1.InboxResult_Status {
 			ctx := t.Context()
 			if who != "" {
-				ctx = transport.WithClaim(ctx, bearer(who))
+				ctx = transport.WithCredentials(ctx, bearer(who))
 			}
 			out := m.Service.Process(ctx, keyedWrite(key, "f"))
 			if out.GetCode() == kvoncev1.Code_UNAUTHENTICATED {
@@ -231,7 +231,7 @@ func TestG1IdempotencyKeysAreScopedToUsers(t *testing.T) {
 		require.Equal(t, duplicate, send(l, "bill", "since"))
 		require.Equal(t, "3", valueFor(t, l, "anna"))
 
-		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Claim: bearer("anna")}, changes(enable(false))).GetCode())
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Credentials: bearer("anna")}, changes(enable(false))).GetCode())
 		require.Equal(t, duplicate, send(follower, "bill", "since"), "the key stays in bill's namespace")
 		require.Equal(t, processed, send(follower, "bill", "after"))
 		require.Equal(t, duplicate, send(l, "", "after"))
@@ -239,7 +239,7 @@ func TestG1IdempotencyKeysAreScopedToUsers(t *testing.T) {
 }
 
 func valueFor(t *testing.T, m *Node, who string) string {
-	out := m.Do(transport.Caller{Claim: bearer(who)}, Get("n"))
+	out := m.Do(transport.Caller{Credentials: bearer(who)}, Get("n"))
 	require.Len(t, out.GetRead().GetKvs(), 1, out.GetMessage())
 	return string(out.GetRead().GetKvs()[0].GetValue())
 }
@@ -251,7 +251,7 @@ func TestRegisteredClientsAreBoundToTheirUser(t *testing.T) {
 		before := Register(t, c.Leader(), "before", 0).Caller
 		l := enableAuth(t, c)
 		as := func(caller transport.Caller, who string) transport.Caller {
-			caller.Claim = bearer(who)
+			caller.Credentials = bearer(who)
 			return caller
 		}
 		request, secret := RegisterRequest("since", 0)
@@ -279,7 +279,7 @@ func TestGrantForKeyCoversSingleKeyRange(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
 		one := user("one", &kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte("one")})
-		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Claim: bearer("chief")}, changes(one...)).GetCode())
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Credentials: bearer("chief")}, changes(one...)).GetCode())
 		page := func(start, end string) *kvoncev1.Op {
 			return &kvoncev1.Op{Kind: &kvoncev1.Op_Range{Range: &kvoncev1.Range{Start: []byte(start), End: []byte(end)}}}
 		}
@@ -293,7 +293,7 @@ func TestGrantForKeyCoversSingleKeyRange(t *testing.T) {
 			{txn(page("two", "two\x00")), kvoncev1.Code_NOT_ALLOWED},
 			{rangeOf("one", ""), kvoncev1.Code_NOT_ALLOWED},
 		} {
-			require.Equal(t, x.code, l.Do(transport.Caller{Claim: bearer("one")}, x.request).GetCode(), "%v", x.request)
+			require.Equal(t, x.code, l.Do(transport.Caller{Credentials: bearer("one")}, x.request).GetCode(), "%v", x.request)
 		}
 	})
 }
@@ -335,10 +335,10 @@ func TestBackupRechecksPermissionAfterCatchingUp(t *testing.T) {
 		c.Applied(follower, l)
 		c.Isolate(follower)
 		gone := &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveRole{RemoveRole: "operator"}}
-		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Claim: bearer("chief")}, changes(gone)).GetCode())
+		require.Equal(t, kvoncev1.Code_OK, l.Do(transport.Caller{Credentials: bearer("chief")}, changes(gone)).GetCode())
 		saved := make(chan error)
 		go func() {
-			saved <- follower.Service.SaveSnapshot(transport.WithClaim(t.Context(), bearer("operator")), &kvoncev1.SaveSnapshotRequest{}, io.Discard)
+			saved <- follower.Service.SaveSnapshot(transport.WithCredentials(t.Context(), bearer("operator")), &kvoncev1.SaveSnapshotRequest{}, io.Discard)
 		}()
 		synctest.Wait()
 		c.Heal(follower)
@@ -360,15 +360,15 @@ func TestLockoutCheckDoesNotAllocateForOrdinaryWrites(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.Len(t, s.Access().Users, 1)
-	require.Zero(t, testing.AllocsPerRun(1000, func() { service.CheckLockout(s, access.Claim{}, nil) }))
+	require.Zero(t, testing.AllocsPerRun(1000, func() { service.CheckLockout(s, access.Credentials{}, nil) }))
 }
 
 func TestUserLookupReturnsOnlyAuthenticatedUsers(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
-		chief := transport.Caller{Claim: bearer("chief")}
+		chief := transport.Caller{Credentials: bearer("chief")}
 		require.Equal(t, "chief", l.Service.UserOf(chief))
-		require.Empty(t, l.Service.UserOf(transport.Caller{Claim: bearer("made up")}))
+		require.Empty(t, l.Service.UserOf(transport.Caller{Credentials: bearer("made up")}))
 		require.Equal(t, kvoncev1.Code_OK, l.Do(chief, changes(enable(false))).GetCode())
 		require.Empty(t, l.Service.UserOf(chief), "without authentication, any caller could create users")
 	})
@@ -378,7 +378,7 @@ func TestUserLookupReturnsOnlyAuthenticatedUsers(t *testing.T) {
 func TestNoQueuedWriteRunsAfterARevocationWasAcknowledged(t *testing.T) {
 	Run(t, 1, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 2 }, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
-		writer, chief := transport.Caller{Claim: bearer("writer"), Session: 1}, transport.Caller{Claim: bearer("chief"), Session: 2}
+		writer, chief := transport.Caller{Credentials: bearer("writer"), Session: 1}, transport.Caller{Credentials: bearer("chief"), Session: 2}
 		const backlog = 100
 		responses := make(chan *kvoncev1.Response, backlog)
 		for range backlog {
@@ -402,7 +402,7 @@ func TestNoQueuedWriteRunsAfterARevocationWasAcknowledged(t *testing.T) {
 func TestNoQueuedWriteKeepsAPermissionThatItsRoleLost(t *testing.T) {
 	Run(t, 1, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 2 }, func(t *testing.T, c *Cluster) {
 		l := enableAuth(t, c)
-		writer, chief := transport.Caller{Claim: bearer("writer"), Session: 1}, transport.Caller{Claim: bearer("chief"), Session: 2}
+		writer, chief := transport.Caller{Credentials: bearer("writer"), Session: 1}, transport.Caller{Credentials: bearer("chief"), Session: 2}
 		queue := func(key string) <-chan *kvoncev1.Response {
 			response := make(chan *kvoncev1.Response, 1)
 			l.Service.Do(writer, Put(key, "v"), func(r *kvoncev1.Response) { response <- r })

@@ -43,7 +43,7 @@ func (e *busyError) Unwrap() error { return replica.ErrBusy }
 func (s *Service) Budgets() *budget.Node { return s.budgets }
 
 // identify returns the user of an authenticated caller.
-func (s *Service) identify(c access.Claim) (budget.User, bool) {
+func (s *Service) identify(c access.Credentials) (budget.User, bool) {
 	q := s.started.Load()
 	if q == nil || (c.Token == "" && c.Name == "") {
 		return budget.User{}, false
@@ -57,8 +57,8 @@ func (s *Service) identify(c access.Claim) (budget.User, bool) {
 }
 
 // take charges a request to its caller, and returns the account and the amount.
-func (q *requestHandler) take(claim access.Claim, r *kvoncev1.Request) (budget.Account, int64, error) {
-	user := q.budgets.UserOf(claim)
+func (q *requestHandler) take(creds access.Credentials, r *kvoncev1.Request) (budget.Account, int64, error) {
+	user := q.budgets.UserOf(creds)
 	account, size, busy := q.budgets.Reads.For(user), int64(1), errTooManyReads
 	if r.GetRead() == nil {
 		// The result of a write is never dropped for lack of node memory, so the limit applies
@@ -81,8 +81,8 @@ func (q *requestHandler) take(claim access.Claim, r *kvoncev1.Request) (budget.A
 
 // takeShare charges a request to its caller until the returned reply function is called. If the
 // request does not fit, it returns an error and the unchanged function.
-func (q *requestHandler) takeShare(claim access.Claim, r *kvoncev1.Request, reply func(*kvoncev1.Response)) (func(*kvoncev1.Response), error) {
-	account, size, err := q.take(claim, r)
+func (q *requestHandler) takeShare(creds access.Credentials, r *kvoncev1.Request, reply func(*kvoncev1.Response)) (func(*kvoncev1.Response), error) {
+	account, size, err := q.take(creds, r)
 	if err != nil {
 		return reply, err
 	}

@@ -27,7 +27,7 @@ func TestGreedyWriterLeavesQueueSpaceForOthers(t *testing.T) {
 	Run(t, 1, Slowly, func(t *testing.T, c *Cluster) {
 		c.Leader()
 		l := enableAuth(t, c)
-		greedy := transport.Caller{Claim: bearer("writer")}
+		greedy := transport.Caller{Credentials: bearer("writer")}
 		var pending sync.WaitGroup
 		defer pending.Wait()
 		var mu sync.Mutex
@@ -43,7 +43,7 @@ func TestGreedyWriterLeavesQueueSpaceForOthers(t *testing.T) {
 		}
 		register, _ := RegisterRequest("same user", 0)
 		others := make(chan *kvoncev1.Response, 2)
-		l.Service.Do(transport.Caller{Claim: bearer("chief")}, Put("a/k", "v"), func(out *kvoncev1.Response) { others <- out })
+		l.Service.Do(transport.Caller{Credentials: bearer("chief")}, Put("a/k", "v"), func(out *kvoncev1.Response) { others <- out })
 		l.Service.Do(greedy, register, func(out *kvoncev1.Response) { others <- out })
 		for range 2 {
 			out := <-others
@@ -77,7 +77,7 @@ func TestPermittedWatchesFollowFreeMemory(t *testing.T) {
 		defer stop()
 		watches := s.Budgets().Watches
 		require.EqualValues(t, 100_000, watches.Stats().Limit)
-		require.True(t, watches.For(s.Budgets().UserOf(access.Claim{})).Take(50_000))
+		require.True(t, watches.For(s.Budgets().UserOf(access.Credentials{})).Take(50_000))
 		ended := make(chan kvoncev1.Code, 1)
 		go func() {
 			var last kvoncev1.Code
@@ -101,7 +101,7 @@ func TestUnreadResponsesStopTheirUsersWritesBeforeTheyRun(t *testing.T) {
 		c.Leader()
 		l := enableAuth(t, c)
 		put := func(token string) *kvoncev1.Response {
-			return l.Do(transport.Caller{Claim: bearer(token)}, Put("a/k", token))
+			return l.Do(transport.Caller{Credentials: bearer(token)}, Put("a/k", token))
 		}
 		pools := l.Service.Budgets()
 		unread, limit := pools.ResponseBytes.For(pools.UserOf(bearer("writer"))), pools.ResponseBytes.Stats().Limit
@@ -112,7 +112,7 @@ func TestUnreadResponsesStopTheirUsersWritesBeforeTheyRun(t *testing.T) {
 		defer unread.Stall(func() bool { unread.Give(2 * limit); return true })()
 		require.Equal(t, kvoncev1.Code_OK, put("chief").GetCode())
 		require.Equal(t, kvoncev1.Code_BUSY, put("writer").GetCode())
-		require.Equal(t, "chief", string(l.Do(transport.Caller{Claim: bearer("chief")}, Get("a/k")).GetRead().GetKvs()[0].GetValue()))
+		require.Equal(t, "chief", string(l.Do(transport.Caller{Credentials: bearer("chief")}, Get("a/k")).GetRead().GetKvs()[0].GetValue()))
 
 		time.Sleep(3 * time.Second)
 		put("writer") // evicts the stalled client

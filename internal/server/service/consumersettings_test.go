@@ -35,9 +35,9 @@ func TestConsumerChangesAreAuthorizedAndAudited(t *testing.T) {
 	withAuditLog(t, false, func(t *testing.T, c *Cluster, newEvents func() []string) {
 		l := enableAuth(t, c)
 		newEvents()
-		l.Do(transport.Caller{Claim: bearer("writer")}, setConsumerRequest(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
-		l.Do(transport.Caller{Claim: bearer("reader")}, setConsumerRequest(nil))
-		l.Do(transport.Caller{Claim: bearer("operator")}, setConsumerRequest(nil))
+		l.Do(transport.Caller{Credentials: bearer("writer")}, setConsumerRequest(&kvoncev1.Spans{RetentionMs: 9000, RedeliveryHorizonMs: 5000}))
+		l.Do(transport.Caller{Credentials: bearer("reader")}, setConsumerRequest(nil))
+		l.Do(transport.Caller{Credentials: bearer("operator")}, setConsumerRequest(nil))
 		require.Equal(t, []string{
 			"writer||inbox consumer|mail retention_ms=9000 redelivery_horizon_ms=5000|APPLIED|OK|CHANGED",
 			"reader||inbox consumer|mail default|REFUSED|NOT_ALLOWED|",

@@ -36,8 +36,8 @@ func (g *registrar) register(token, name string, ttlMs uint64) (transport.Caller
 	g.n++
 	r, verifier := RegisterRequest(fmt.Sprint(g.n), ttlMs)
 	r.GetRegister().Name = name
-	out := g.node.Do(transport.Caller{Claim: bearer(token)}, r)
-	return transport.Caller{Claim: bearer(token), ClientID: out.GetRegistered().GetClientId(), Verifier: verifier}, out
+	out := g.node.Do(transport.Caller{Credentials: bearer(token)}, r)
+	return transport.Caller{Credentials: bearer(token), ClientID: out.GetRegistered().GetClientId(), Verifier: verifier}, out
 }
 
 // fill registers long-lived clients until the cluster rejects one, and returns how many it accepted
@@ -119,7 +119,7 @@ func TestOperatorCommandsWorkWhileQuotasAreExhausted(t *testing.T) {
 			"inbox_records": 1, "inbox_consumers": 1, "inbox_dead_letters": 1, "inbox_consumer_bytes": 1} {
 			call(unregistered(settingsCommand(name, limit)))
 		}
-		require.Equal(t, kvoncev1.Code_INBOX_FULL, l.Do(transport.Caller{Claim: bearer("chief")}, beginExternal("new", 1)).GetCode())
+		require.Equal(t, kvoncev1.Code_INBOX_FULL, l.Do(transport.Caller{Credentials: bearer("chief")}, beginExternal("new", 1)).GetCode())
 
 		pause := &kvoncev1.InboxCall{Consumer: []byte("unseen"), Kind: &kvoncev1.InboxCall_Pause{Pause: &kvoncev1.Pause{}}}
 		for name, r := range map[string]*kvoncev1.Request{

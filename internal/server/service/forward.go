@@ -14,7 +14,7 @@ import (
 // and forwards other requests to the leader at most once. If a forwarded request gets no response,
 // its outcome is unknown and it is not resent.
 func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Response {
-	q, claim := s.started.Load(), transport.ClaimOf(ctx)
+	q, creds := s.started.Load(), transport.CredentialsOf(ctx)
 	if spanContext := tracecontext.Of(ctx); spanContext != nil {
 		r.Trace = spanContext
 	}
@@ -24,9 +24,9 @@ func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Respo
 	case q.replica.Closed():
 		return responseToError(replica.ErrShuttingDown)
 	case r.GetRead() == nil && q.replica.Leads() != nil:
-		return q.callLeader(ctx, transport.Caller{Claim: claim}, r)
+		return q.callLeader(ctx, transport.Caller{Credentials: creds}, r)
 	}
-	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(transport.Caller{Claim: claim}, r, reply) })
+	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(transport.Caller{Credentials: creds}, r, reply) })
 }
 
 // callLeader forwards a request to the leader's Raft port, where the leader trusts the caller
@@ -47,7 +47,7 @@ func (q *requestHandler) leaderForRequests() string {
 
 // callFor adds the caller's identity to a request. forwardedCaller extracts it again.
 func callFor(c transport.Caller, r *kvoncev1.Request) *kvoncev1.CallForRequest {
-	m := &kvoncev1.CallForRequest{Caller: callerTo(c.Claim), Request: r}
+	m := &kvoncev1.CallForRequest{Caller: callerTo(c.Credentials), Request: r}
 	if c.ClientID != 0 {
 		m.ClientId, m.Verifier = c.ClientID, c.Verifier[:]
 	}
@@ -55,7 +55,7 @@ func callFor(c transport.Caller, r *kvoncev1.Request) *kvoncev1.CallForRequest {
 }
 
 func forwardedCaller(m *kvoncev1.CallForRequest) transport.Caller {
-	c := transport.Caller{Claim: claimFrom(m.GetCaller()), ClientID: m.GetClientId()}
+	c := transport.Caller{Credentials: credentialsFrom(m.GetCaller()), ClientID: m.GetClientId()}
 	copy(c.Verifier[:], m.GetVerifier())
 	return c
 }

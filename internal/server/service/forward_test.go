@@ -32,6 +32,6 @@ func TestLaggingNodeForwardsCredentials(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
 		n := service.Beside(c.Others(c.Leader())[0].Replica, authenticatingLeader{})
-		require.Equal(t, kvoncev1.Code_OK, n.Call(transport.WithClaim(t.Context(), bearer("writer")), Put("a/k", "v")).Code)
+		require.Equal(t, kvoncev1.Code_OK, n.Call(transport.WithCredentials(t.Context(), bearer("writer")), Put("a/k", "v")).Code)
 	})
 }

@@ -27,7 +27,7 @@ func (s *Service) leaderToForwardTo(ctx context.Context, requested bool) string 
 // forwardChange has the leader authorize, audit and execute a cluster change. It returns the new
 // leader after a transfer.
 func (s *Service) forwardChange(ctx context.Context, leader string, m *kvoncev1.ClusterChange) (*kvoncev1.Leader, error) {
-	m.Caller = callerTo(transport.ClaimOf(ctx))
+	m.Caller = callerTo(transport.CredentialsOf(ctx))
 	out, err := s.started.Load().remotes.Change(ctx, leader, m)
 	return out.GetLeader(), err
 }
@@ -37,7 +37,7 @@ func (p *peer) Change(ctx context.Context, m *kvoncev1.ClusterChange) (*kvoncev1
 	if _, err := p.handlerFor(m.GetIncarnation()); err != nil {
 		return nil, err
 	}
-	ctx = transport.WithClaim(context.WithValue(ctx, forwardedKey{}, true), claimFrom(m.GetCaller()))
+	ctx = transport.WithCredentials(context.WithValue(ctx, forwardedKey{}, true), credentialsFrom(m.GetCaller()))
 	var (
 		transfer *kvoncev1.TransferLeaderResponse
 		err      error

@@ -29,13 +29,13 @@ func isSmallRead(m *kvoncev1.Read) bool {
 // soon with the local response. The first response is used, except that the leader's errors are
 // ignored. A lock holder must keep reading its key, even through a follower that is far behind.
 func (q *requestHandler) askLeaderIfLate(
-	claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response),
+	creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response),
 ) func(*kvoncev1.Response) {
 	var replied atomic.Bool
 	ctx, cancel := context.WithCancel(context.Background())
 	late := time.AfterFunc(localReadPatience, func() {
 		r := &kvoncev1.Request{Kind: &kvoncev1.Request_Read{Read: m}}
-		out := q.callLeader(ctx, transport.Caller{Claim: claim}, r)
+		out := q.callLeader(ctx, transport.Caller{Credentials: creds}, r)
 		if out.GetCode() == kvoncev1.Code_OK && !replied.Swap(true) {
 			reply(out)
 		}

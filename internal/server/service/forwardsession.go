@@ -50,7 +50,7 @@ func (q *requestHandler) doOrForward(c transport.Caller, r *kvoncev1.Request, re
 
 // forwardInOrder charges a request to its caller on this node too, and queues it for the leader.
 func (q *requestHandler) forwardInOrder(leader string, c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
-	reply, err := q.takeShare(c.Claim, r, reply)
+	reply, err := q.takeShare(c.Credentials, r, reply)
 	if err != nil {
 		reply(q.rejection(err))
 		return
@@ -136,5 +136,5 @@ func (p *peer) Start(m *kvoncev1.CallForRequest, reply func(*kvoncev1.Response))
 // Account implements forwarding.Handler.
 func (p *peer) Account(c *kvoncev1.Caller) budget.Account {
 	budgets := p.service.budgets
-	return budgets.ResponseBytes.For(budgets.UserOf(claimFrom(c)))
+	return budgets.ResponseBytes.For(budgets.UserOf(credentialsFrom(c)))
 }

@@ -21,7 +21,7 @@ import (
 // The cluster records the result, even if it is a failure. A failure that is not recorded, such as
 // a full inbox, has the outcome REFUSED, because a later attempt may still take effect.
 func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
-	r.Caller, r.Trace = callerTo(transport.ClaimOf(ctx)), tracecontext.Of(ctx)
+	r.Caller, r.Trace = callerTo(transport.CredentialsOf(ctx)), tracecontext.Of(ctx)
 	return s.retry(ctx, func(ctx context.Context, q *requestHandler) *kvoncev1.Response {
 		return q.processOrForward(ctx, r)
 	})
@@ -45,9 +45,9 @@ func (q *requestHandler) process(ctx context.Context, r *kvoncev1.ProcessKeyedRe
 	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: r.GetCall().GetProcess().GetTxn()}}
 	auditRequest := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}}
 	return await(ctx, func(reply func(*kvoncev1.Response)) {
-		claim := claimFrom(r.GetCaller())
-		reply = q.audited(transport.Caller{Claim: claim}, auditRequest, reply)
-		reply, err := q.takeShare(claim, auditRequest, q.traced("write", &r.Trace, q.timed("write", reply)))
+		creds := credentialsFrom(r.GetCaller())
+		reply = q.audited(transport.Caller{Credentials: creds}, auditRequest, reply)
+		reply, err := q.takeShare(creds, auditRequest, q.traced("write", &r.Trace, q.timed("write", reply)))
 		if err != nil {
 			reply(q.rejection(err))
 			return
@@ -68,7 +68,7 @@ func (q *requestHandler) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply 
 
 // proposeIdempotent proposes the command built for a write with an Idempotency-Key.
 func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply func(*kvoncev1.Response)) error {
-	caller := transport.Caller{Claim: claimFrom(r.GetCaller())}
+	caller := transport.Caller{Credentials: credentialsFrom(r.GetCaller())}
 	return q.proposeUnregistered(caller, command, r.GetTrace(), func(out *kvoncev1.Response) {
 		if out.Outcome == kvoncev1.Outcome_NOT_APPLIED && out.GetCommand().GetInbox() == nil {
 			out.Outcome = kvoncev1.Outcome_REFUSED // the failure was not recorded, so a retry may succeed
@@ -113,7 +113,7 @@ func idempotentCommand(r *kvoncev1.ProcessKeyedRequest, view *fsm.State) (c fsm.
 		return c, invalid("inbox", "must be a process call")
 	}
 	c.Inbox.Scope = inbox.ScopeHTTP
-	if u, ok := view.Access().Who(claimFrom(r.GetCaller()), view.Time()); ok {
+	if u, ok := view.Access().Who(credentialsFrom(r.GetCaller()), view.Time()); ok {
 		scopeToUser(c.Inbox, u.Name, view)
 	}
 	if len(r.GetIdentity()) > 0 && !usesLegacyFingerprint(c.Inbox, view) {

@@ -12,8 +12,8 @@ import (
 )
 
 // inspectionResponse serves an authorized read of a client or of the locks.
-func inspectionResponse(view *fsm.State, claim access.Claim, m *kvoncev1.Read) *kvoncev1.Response {
-	result, grants := &kvoncev1.ReadResult{Revision: view.Revision()}, keyGrants(view, claim)
+func inspectionResponse(view *fsm.State, creds access.Credentials, m *kvoncev1.Read) *kvoncev1.Response {
+	result, grants := &kvoncev1.ReadResult{Revision: view.Revision()}, keyGrants(view, creds)
 	if m.GetClient() != nil {
 		result.Client = clientView(view, grants, m.GetClient())
 		result.More = result.Client.Next != nil
@@ -24,11 +24,11 @@ func inspectionResponse(view *fsm.State, claim access.Claim, m *kvoncev1.Read) *
 }
 
 // keyGrants returns the grants that let an authenticated caller read keys, sorted by name.
-func keyGrants(view *fsm.State, claim access.Claim) (grants []access.Grant) {
-	if permits(view, claim, needOfRange(access.Read, nil, nil)) {
+func keyGrants(view *fsm.State, creds access.Credentials) (grants []access.Grant) {
+	if permits(view, creds, needOfRange(access.Read, nil, nil)) {
 		return []access.Grant{{Beginning: true}}
 	}
-	user, _ := view.Access().Who(claim, view.Time())
+	user, _ := view.Access().Who(creds, view.Time())
 	for _, role := range view.Access().Roles {
 		if slices.Contains(user.Roles, role.Name) {
 			grants = append(grants, role.Grants...)

@@ -170,7 +170,7 @@ func TestInspectionShowsOnlyReadableKeysAndLocks(t *testing.T) {
 		y := g.joinLocks(t, "y", "a/secret", "b/1", "b/2", "secret", "t", "u", "u/secret")
 		c.SnapshotAll(l)
 		c.Restart(l)
-		c.Settled(transport.Caller{Claim: bearer("chief")}, Put("k", "v"))
+		c.Settled(transport.Caller{Credentials: bearer("chief")}, Put("k", "v"))
 
 		requireLocks(t, l, "chief", "u", "u y true, u/secret y true")
 		requireLocks(t, l, "limited", "", "b/1 x true, b/1 y false, b/2 y true, t y true")

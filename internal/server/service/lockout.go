@@ -10,7 +10,7 @@ import (
 // checkLockout rejects access changes that would leave no administrator with known credentials.
 // Certificates other than the caller's do not count, because the cluster cannot know who holds a
 // certificate.
-func checkLockout(view *fsm.State, claim access.Claim, changes []access.Change) error {
+func checkLockout(view *fsm.State, creds access.Credentials, changes []access.Change) error {
 	if len(changes) == 0 {
 		return nil // the common case
 	}
@@ -18,14 +18,14 @@ func checkLockout(view *fsm.State, claim access.Claim, changes []access.Change) 
 	if reason != access.None || !next.Enabled {
 		return nil // no lockout is possible, or the state machine rejects the change
 	}
-	isAdmin := func(c access.Claim) bool {
+	isAdmin := func(c access.Credentials) bool {
 		u, ok := next.Who(c, view.Time())
 		return ok && next.May(u, access.Need{Right: access.Administer})
 	}
-	isAdminToken := func(t access.Token) bool { return isAdmin(access.Claim{Token: t.Hash}) }
+	isAdminToken := func(t access.Token) bool { return isAdmin(access.Credentials{Token: t.Hash}) }
 	addsAdminToken := func(c access.Change) bool { return c.Verb == access.AddToken && isAdminToken(c.Token) }
 	switch {
-	case isAdmin(claim), slices.ContainsFunc(changes, addsAdminToken):
+	case isAdmin(creds), slices.ContainsFunc(changes, addsAdminToken):
 		return nil
 	case !view.Access().Enabled:
 		return invalid("enabling authentication", "would lock you out; use an administrator's token or certificate, "+

@@ -18,17 +18,17 @@ var errTooOld = errors.New("this node's state is older than the requested maximu
 
 var errUnknownRead = invalid("read", "is missing or of an unknown kind")
 
-func (q *requestHandler) read(claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) read(creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
 	if m.GetKind() == nil { // Authorizing it first would tell a newer client that it lacks a permission.
 		return errUnknownRead
 	}
 	if m.GetConsistency() == kvoncev1.Consistency_SERIALIZABLE {
 		q.replica.AfterCatchUp(func(err error) {
 			if err == nil {
-				err = q.readLocal(claim, m, reply)
+				err = q.readLocal(creds, m, reply)
 			}
-			if unknownToken(claim, err) {
-				go q.readCaughtUp(claim, m, reply)
+			if unknownToken(creds, err) {
+				go q.readCaughtUp(creds, m, reply)
 			} else if err != nil {
 				reply(q.rejection(err))
 			}
@@ -36,35 +36,35 @@ func (q *requestHandler) read(claim access.Claim, m *kvoncev1.Read, reply func(*
 		return nil
 	}
 	if isSmallRead(m) && q.replica.Leads() != nil {
-		reply = q.askLeaderIfLate(claim, m, reply)
+		reply = q.askLeaderIfLate(creds, m, reply)
 	}
 	q.replica.Read(func(view *fsm.State, err error) {
 		if err == nil && !view.CanServe() {
 			err = replica.ErrNotReady
 		}
 		if err == nil {
-			err = authorize(q.replica, view, claim, needOfRead(m))
+			err = authorize(q.replica, view, creds, needOfRead(m))
 		}
 		if err != nil {
 			reply(q.rejection(err))
 			return
 		}
-		q.respondToRead(view, claim, m, reply)
+		q.respondToRead(view, creds, m, reply)
 	})
 	return nil
 }
 
 // readCaughtUp retries a serializable read once, after catching up with the leader.
-func (q *requestHandler) readCaughtUp(claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) readCaughtUp(creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
 	q.catchUp(context.Background())
-	if err := q.readLocal(claim, m, reply); err != nil {
+	if err := q.readLocal(creds, m, reply); err != nil {
 		reply(q.rejection(err))
 	}
 }
 
 // readLocal serves a read from the local state and reports the state's age. It reads the age before
 // it reads the state, so that the state is never older than the reported age.
-func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) readLocal(creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
 	age, known := q.replica.Age()
 	if limit := time.Duration(m.GetMaxAgeMs()) * time.Millisecond; limit > 0 && (!known || age > limit) {
 		return errTooOld
@@ -73,10 +73,10 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 	if !view.CanServe() {
 		return replica.ErrNotReady
 	}
-	if err := authorize(q.replica, view, claim, needOfRead(m)); err != nil {
+	if err := authorize(q.replica, view, creds, needOfRead(m)); err != nil {
 		return err
 	}
-	q.respondToRead(view, claim, m, func(out *kvoncev1.Response) {
+	q.respondToRead(view, creds, m, func(out *kvoncev1.Response) {
 		if r := out.GetRead(); r != nil && known {
 			r.AgeMs = new(uint64(age.Milliseconds()))
 		}
@@ -87,9 +87,9 @@ func (q *requestHandler) readLocal(claim access.Claim, m *kvoncev1.Read, reply f
 
 // respondToRead replies to a read without blocking. A read that may have to wait for the archive,
 // or that examines many messages or locks, runs in its own goroutine.
-func (q *requestHandler) respondToRead(view *fsm.State, claim access.Claim, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) respondToRead(view *fsm.State, creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
 	if m.GetClient() != nil || m.GetLocks() != nil {
-		go func() { reply(inspectionResponse(view, claim, m)) }()
+		go func() { reply(inspectionResponse(view, creds, m)) }()
 		return
 	}
 	i := m.GetInbox()

@@ -11,7 +11,7 @@ import (
 // caller may read every key that the results came from. The results belong to the transaction of
 // the first delivery, which another user may have sent. The permission check on this caller's
 // request therefore does not cover them.
-func (q *requestHandler) withholdOps(claim access.Claim, r *fsm.Result, out *kvoncev1.CommandResult) {
+func (q *requestHandler) withholdOps(creds access.Credentials, r *fsm.Result, out *kvoncev1.CommandResult) {
 	if out.GetInbox().GetStatus() != kvoncev1.InboxResult_DUPLICATE || len(out.GetOps()) == 0 {
 		return
 	}
@@ -19,7 +19,7 @@ func (q *requestHandler) withholdOps(claim access.Claim, r *fsm.Result, out *kvo
 	if !view.Access().Enabled {
 		return
 	}
-	if a, err := r.Response(); err != nil || !permits(view, claim, needsToSee(a)...) {
+	if a, err := r.Response(); err != nil || !permits(view, creds, needsToSee(a)...) {
 		out.Ops = nil
 	}
 }
@@ -30,11 +30,11 @@ func (q *requestHandler) withholdOps(claim access.Claim, r *fsm.Result, out *kvo
 // The response to a write with an Idempotency-Key needs no restriction. The node computes the
 // fingerprint from the request, so a duplicate has the same transaction, and the caller has just
 // been authorized for that transaction.
-func recipientOf(claim access.Claim, c *fsm.Command) access.Claim {
+func recipientOf(creds access.Credentials, c *fsm.Command) access.Credentials {
 	if c.Inbox != nil && c.Inbox.Scope == inbox.ScopeHTTP {
-		return access.Claim{Local: true}
+		return access.Credentials{Local: true}
 	}
-	return claim
+	return creds
 }
 
 // needsToSee returns the permissions that are required to see the operation results in a stored

@@ -13,7 +13,7 @@ import (
 // mustCall sends a request as a user and requires that it succeeds.
 func mustCall(t *testing.T, m *Node, who string, r *kvoncev1.Request) *kvoncev1.Response {
 	t.Helper()
-	out := m.Service.Call(transport.WithClaim(t.Context(), bearer(who)), r)
+	out := m.Service.Call(transport.WithCredentials(t.Context(), bearer(who)), r)
 	require.Equal(t, kvoncev1.Code_OK, out.GetCode(), out.GetMessage())
 	return out
 }
@@ -74,7 +74,7 @@ func TestStoredResultOfDuplicateMessageRequiresReadPermission(t *testing.T) {
 func TestStoredResultIsRedactedInEveryKindOfResponse(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		caller := Register(t, c.Leader(), "outsider", 0).Caller
-		caller.Claim = bearer("outsider")
+		caller.Credentials = bearer("outsider")
 		l := enableAuth(t, c)
 		addOutsider(t, l)
 		begin := &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Begin{Begin: &kvoncev1.Begin{Owner: []byte("0123456789abcdef")}}}
@@ -119,7 +119,7 @@ func TestStoredResultWithoutSourceKeysIsRedacted(t *testing.T) {
 
 		mustCall(t, l, "chief", changes(user("counter", grant(kvoncev1.Grant_WRITE, kvoncev1.Grant_KEYS, "n"))...))
 		retry := func(who, content string) *kvoncev1.Response {
-			return l.Service.Process(transport.WithClaim(t.Context(), bearer(who)), keyedWrite("k", content))
+			return l.Service.Process(transport.WithCredentials(t.Context(), bearer(who)), keyedWrite("k", content))
 		}
 		require.Equal(t, kvoncev1.Code_NOT_ALLOWED, retry("outsider", "x").GetCode())
 		require.Empty(t, retry("counter", "another request").GetCommand().GetOps())
@@ -146,7 +146,7 @@ func TestCreatedKeyRequiresPermissionForItsWholePrefix(t *testing.T) {
 			grants = append(grants, &kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte(key)})
 		}
 		mustCall(t, l, "chief", changes(user("narrow", grants...)...))
-		denied := l.Service.Call(transport.WithClaim(t.Context(), bearer("narrow")), processRequest("mail-new", putNext("a/log/")))
+		denied := l.Service.Call(transport.WithCredentials(t.Context(), bearer("narrow")), processRequest("mail-new", putNext("a/log/")))
 		require.Equal(t, kvoncev1.Code_NOT_ALLOWED, denied.GetCode())
 
 		for consumer, key := range map[string]string{"mail-early": withoutSources, "mail-late": withSources} {

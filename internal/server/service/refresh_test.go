@@ -34,7 +34,7 @@ func TestKeepTTLRefreshAndReverseRangesAreAuthorizedAndValidated(t *testing.T) {
 		} {
 			var request kvoncev1.Request
 			require.NoError(t, prototext.Unmarshal([]byte(c.request), &request))
-			out := l.Do(transport.Caller{Claim: bearer(c.user)}, &request)
+			out := l.Do(transport.Caller{Credentials: bearer(c.user)}, &request)
 			require.Equal(t, c.want, out.GetCode(), "%s: %s: %s", c.user, c.request, out.GetMessage())
 		}
 	})

@@ -19,7 +19,7 @@ import (
 // cancelled. Other requests get one attempt, so that a client that must renew its registration can
 // soon try another node.
 func (s *Service) CallRegistered(ctx context.Context, h *kvoncev1.Hello, r *kvoncev1.Request) *kvoncev1.Response {
-	caller := transport.Caller{Claim: transport.ClaimOf(ctx)}
+	caller := transport.Caller{Credentials: transport.CredentialsOf(ctx)}
 	if h.GetClientId() != 0 {
 		caller.ClientID, caller.Verifier = h.GetClientId(), sha256.Sum256(h.GetSecret())
 	}

@@ -13,13 +13,13 @@ import (
 func (q *requestHandler) register(c transport.Caller, m *kvoncev1.Register, reply func(*kvoncev1.Response)) error {
 	reg, err := registrationOf(m)
 	if err == nil {
-		err = q.admitClient(c.Claim)
+		err = q.admitClient(c.Credentials)
 	}
 	if err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
-		Caller: q.queuedAs(c), Item: registrationItem(q.replica.View(), c.Claim, reg), Size: 128,
+		Caller: q.queuedAs(c), Item: registrationItem(q.replica.View(), c.Credentials, reg), Size: 128,
 		Reply: func(r fsm.Result, err error) { reply(q.registerResponse(r, err)) },
 	})
 	return nil
@@ -47,27 +47,27 @@ func (q *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Res
 func (q *requestHandler) keepalive(c transport.Caller, m *kvoncev1.Progress, reply func(*kvoncev1.Response)) error {
 	progress, err := progressOf(m)
 	if err == nil {
-		err = q.admitClient(c.Claim)
+		err = q.admitClient(c.Credentials)
 	}
 	if err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
 		Keepalive: &fsm.Keepalive{Client: c.ClientID, Verifier: q.verifier(c), Progress: progress}, Size: 64,
-		Reply: q.onResult(c.Claim, reply),
+		Reply: q.onResult(c.Credentials, reply),
 	})
 	return nil
 }
 
 func (q *requestHandler) closeClient(c transport.Caller, m *kvoncev1.Close, reply func(*kvoncev1.Response)) error {
-	if err := q.admitClient(c.Claim); err != nil {
+	if err := q.admitClient(c.Credentials); err != nil {
 		return err
 	}
 	q.replica.Propose(replica.Proposal{
 		Caller: q.queuedAs(c), // so that it follows the writes of its client
 		Item: &fsm.Item{Kind: fsm.ItemClose, Close: fsm.Close{Client: c.ClientID, Verifier: q.verifier(c),
 			First: m.GetFirstOutstanding(), Unresolved: m.GetUnresolved()}}, Size: 64,
-		Reply: q.onResult(c.Claim, reply),
+		Reply: q.onResult(c.Credentials, reply),
 	})
 	return nil
 }

@@ -25,9 +25,9 @@ const (
 
 // registrationItem returns the log item that registers a client for an authenticated caller, or for
 // any caller if authentication is disabled.
-func registrationItem(view *fsm.State, claim access.Claim, reg registry.Registration) *fsm.Item {
+func registrationItem(view *fsm.State, creds access.Credentials, reg registry.Registration) *fsm.Item {
 	rules := view.Access()
-	u, known := rules.Who(claim, view.Time())
+	u, known := rules.Who(creds, view.Time())
 	if known = known && rules.Enabled; known {
 		reg.Verifier = ownedBy(u.Name, reg.Verifier)
 	}
@@ -64,7 +64,7 @@ func eventOfExpiry(c *fsm.Command) audit.Event {
 // resetClockMark proposes a ResetClockMark command with a time that a quorum's clocks confirm. It
 // waits for the voters in its own goroutine.
 func (q *requestHandler) resetClockMark(caller transport.Caller, c fsm.Command, trace []byte, reply func(*kvoncev1.Response)) error {
-	if err := q.admit(caller.Claim, &c); err != nil {
+	if err := q.admit(caller.Credentials, &c); err != nil {
 		return err
 	}
 	go func() {

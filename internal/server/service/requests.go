@@ -65,7 +65,7 @@ func (s *Service) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvonce
 func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	method := methodOf(r)
 	reply = q.traced(method, &r.Trace, q.timed(method, q.audited(c, r, reply)))
-	reply, err := q.takeShare(c.Claim, r, reply)
+	reply, err := q.takeShare(c.Credentials, r, reply)
 	if err != nil {
 		reply(q.rejection(err))
 		return
@@ -84,7 +84,7 @@ func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(
 	case *kvoncev1.Request_Unregistered:
 		err = q.unregistered(c, r, reply)
 	case *kvoncev1.Request_Read:
-		err = q.read(c.Claim, k.Read, reply)
+		err = q.read(c.Credentials, k.Read, reply)
 	default:
 		err = invalid("request", "is missing or of an unknown kind")
 	}
@@ -112,7 +112,7 @@ func (q *requestHandler) rejection(err error) *kvoncev1.Response {
 
 // onResult returns the callback for a proposal. The callback converts the result to a response,
 // updates the counters and calls reply.
-func (q *requestHandler) onResult(claim access.Claim, reply func(*kvoncev1.Response)) func(fsm.Result, error) {
+func (q *requestHandler) onResult(creds access.Credentials, reply func(*kvoncev1.Response)) func(fsm.Result, error) {
 	return func(r fsm.Result, err error) {
 		if err != nil {
 			reply(q.rejection(err))
@@ -122,20 +122,20 @@ func (q *requestHandler) onResult(claim access.Claim, reply func(*kvoncev1.Respo
 			q.replayed.Add(1)
 		}
 		if r.IsBatch() {
-			reply(q.respondToBatch(claim, &r))
+			reply(q.respondToBatch(creds, &r))
 		} else {
-			reply(q.respond(claim, &r))
+			reply(q.respond(creds, &r))
 		}
 	}
 }
 
 // respond converts the result of one command, or of one message in a batch, and counts it.
-func (q *requestHandler) respond(claim access.Claim, r *fsm.Result) *kvoncev1.Response {
-	return q.respondInto(new(kvoncev1.Response), claim, r)
+func (q *requestHandler) respond(creds access.Credentials, r *fsm.Result) *kvoncev1.Response {
+	return q.respondInto(new(kvoncev1.Response), creds, r)
 }
 
 // respondInto overwrites out, so that a batch can reuse it.
-func (q *requestHandler) respondInto(out *kvoncev1.Response, claim access.Claim, r *fsm.Result) *kvoncev1.Response {
+func (q *requestHandler) respondInto(out *kvoncev1.Response, creds access.Credentials, r *fsm.Result) *kvoncev1.Response {
 	responseInto(out, r)
 	if out.Paused && q.replica.View().Inbox().AllPaused() {
 		out.Message = allPausedMessage
@@ -144,7 +144,7 @@ func (q *requestHandler) respondInto(out *kvoncev1.Response, claim access.Claim,
 	if r.Replayed || isDuplicate(out.GetCommand().GetInbox().GetStatus()) {
 		q.duplicates.Add(1)
 	}
-	q.withholdOps(claim, r, out.GetCommand())
+	q.withholdOps(creds, r, out.GetCommand())
 	q.delivered.count(out, r.Time)
 	return out
 }

@@ -67,11 +67,11 @@ func (q *requestHandler) reserveResult(
 	}
 	view := q.replica.View()
 	// Only a known user can make the node scan ranges.
-	size := expectedResult(view, m, func() bool { return permits(view, c.Claim) })
+	size := expectedResult(view, m, func() bool { return permits(view, c.Credentials) })
 	if size <= smallResultBytes {
 		return reply, nil
 	}
-	user := q.budgets.UserOf(c.Claim)
+	user := q.budgets.UserOf(c.Credentials)
 	if !q.results.take(c.Session, user, size) {
 		return reply, errTooManyResults
 	}

@@ -14,15 +14,15 @@ import (
 func TestOneUsersSessionsShareALimitOnLargeResults(t *testing.T) {
 	Run(t, 1, func(m *Node) { Slowly(m); m.Tuning.BatchRequests = 8 }, func(t *testing.T, c *Cluster) {
 		leader := enableAuth(t, c)
-		c.Settled(transport.Caller{Claim: bearer("chief")}, Put("a/large", strings.Repeat("x", 900_000)))
+		c.Settled(transport.Caller{Credentials: bearer("chief")}, Put("a/large", strings.Repeat("x", 900_000)))
 		get := &kvoncev1.Op{Kind: &kvoncev1.Op_Get{Get: &kvoncev1.Get{Key: []byte("a/large")}}}
 		request := unregistered(&kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{get}}}})
 		const sessions = 200
 		responses, bytes := make(chan *kvoncev1.Response, sessions), 0
 		for i := range uint64(sessions) {
-			leader.Service.Do(transport.Caller{Claim: bearer("writer"), Session: i + 1}, request, func(r *kvoncev1.Response) { responses <- r })
+			leader.Service.Do(transport.Caller{Credentials: bearer("writer"), Session: i + 1}, request, func(r *kvoncev1.Response) { responses <- r })
 		}
-		other := transport.Caller{Claim: bearer("reader"), Session: sessions + 1}
+		other := transport.Caller{Credentials: bearer("reader"), Session: sessions + 1}
 		requireResponse(t, kvoncev1.Code_OK, kvoncev1.Outcome_APPLIED, leader.Do(other, request))
 		for range sessions {
 			bytes += (<-responses).SizeVT()

@@ -90,9 +90,9 @@ func TestConcurrentBackupsAreLimited(t *testing.T) {
 func TestBackupRequiresOperatePermission(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		s, r := enableAuth(t, c).Service, &kvoncev1.SaveSnapshotRequest{}
-		require.Error(t, s.SaveSnapshot(transport.WithClaim(t.Context(), bearer("reader")), r, io.Discard))
-		require.NoError(t, s.SaveSnapshot(transport.WithClaim(t.Context(), bearer("operator")), r, io.Discard))
-		require.NoError(t, s.SaveSnapshot(transport.WithClaim(t.Context(), access.Claim{Local: true}), r, io.Discard))
+		require.Error(t, s.SaveSnapshot(transport.WithCredentials(t.Context(), bearer("reader")), r, io.Discard))
+		require.NoError(t, s.SaveSnapshot(transport.WithCredentials(t.Context(), bearer("operator")), r, io.Discard))
+		require.NoError(t, s.SaveSnapshot(transport.WithCredentials(t.Context(), access.Credentials{Local: true}), r, io.Discard))
 	})
 }
 

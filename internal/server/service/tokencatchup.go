@@ -14,8 +14,8 @@ const catchUpTimeout = time.Second
 
 // unknownToken reports whether err is the rejection of a token that may have been created too
 // recently to be in the local state.
-func unknownToken(claim access.Claim, err error) bool {
-	return claim.Token != "" && errors.Is(err, errUnauthenticated)
+func unknownToken(creds access.Credentials, err error) bool {
+	return creds.Token != "" && errors.Is(err, errUnauthenticated)
 }
 
 // catchUp waits briefly for the local state to include everything committed so far. If the leader

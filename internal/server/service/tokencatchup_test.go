@@ -18,7 +18,7 @@ func TestLaggingNodeAcceptsANewToken(t *testing.T) {
 		c.Applied(follower, l)
 		c.Isolate(follower)
 		mustCall(t, l, "chief", changes(user("new", grant(kvoncev1.Grant_ADMINISTER, 0, ""))...))
-		ctx := transport.WithClaim(t.Context(), bearer("new"))
+		ctx := transport.WithCredentials(t.Context(), bearer("new"))
 		get := Get("k")
 		get.GetRead().Consistency = kvoncev1.Consistency_SERIALIZABLE
 		settings, read := make(chan error, 1), make(chan kvoncev1.Code, 1)
@@ -30,6 +30,6 @@ func TestLaggingNodeAcceptsANewToken(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_OK, <-read)
 
 		c.Isolate(follower)
-		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, follower.Do(transport.Caller{Claim: bearer("unknown")}, get).GetCode())
+		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, follower.Do(transport.Caller{Credentials: bearer("unknown")}, get).GetCode())
 	})
 }

@@ -37,7 +37,7 @@ func TestTokenExpiresOnTimeInAQuietCluster(t *testing.T) {
 	for _, ttl := range []time.Duration{5300 * time.Millisecond, 5800 * time.Millisecond} {
 		Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 			leader := enableAuth(t, c)
-			caller := transport.Caller{Claim: bearer("temporary")}
+			caller := transport.Caller{Credentials: bearer("temporary")}
 			expiry := addTemporaryAdministrator(t, leader, ttl)
 
 			time.Sleep(time.Until(expiry) - requestTime)
@@ -71,7 +71,7 @@ func TestTokenExpiresOnANodeWithoutAQuorum(t *testing.T) {
 
 		time.Sleep(13 * time.Second)
 		require.Equal(t, codes.Unauthenticated, status.Code(save("temporary")))
-		out := alone.Do(transport.Caller{Claim: bearer("temporary")}, serializableGet("k"))
+		out := alone.Do(transport.Caller{Credentials: bearer("temporary")}, serializableGet("k"))
 		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, out.GetCode())
 		require.NoError(t, save("chief"), "a token without a TTL must outlast the outage")
 	})

@@ -44,7 +44,7 @@ func TestMessagesThatNeedAnOperatorAreListed(t *testing.T) {
 
 		enableAuth(t, c)
 		mustCall(t, l, "chief", changes(user("monitor", grant(kvoncev1.Grant_MONITOR, 0, ""))...))
-		require.Len(t, l.Service.Waiting(transport.WithClaim(t.Context(), bearer("operator")), 9), 1)
-		require.Empty(t, l.Service.Waiting(transport.WithClaim(t.Context(), bearer("monitor")), 9))
+		require.Len(t, l.Service.Waiting(transport.WithCredentials(t.Context(), bearer("operator")), 9), 1)
+		require.Empty(t, l.Service.Waiting(transport.WithCredentials(t.Context(), bearer("monitor")), 9))
 	})
 }

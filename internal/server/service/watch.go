@@ -36,9 +36,9 @@ func (s *Service) Watch(ctx context.Context, r *kvoncev1.WatchRequest, send func
 	if q == nil {
 		return send(&kvoncev1.WatchResponse{Error: responseToError(replica.ErrNotReady)})
 	}
-	w := &watchStream{requestHandler: q, request: r, claim: transport.ClaimOf(ctx), send: send,
+	w := &watchStream{requestHandler: q, request: r, creds: transport.CredentialsOf(ctx), send: send,
 		need: needOfRange(access.Read, r.GetStart(), r.GetEnd()), stream: budget.StreamOf(ctx)}
-	w.user = q.budgets.UserOf(w.claim)
+	w.user = q.budgets.UserOf(w.creds)
 	following := w.user
 	following.Control = true // changes must not queue behind the user's listings
 	w.slots, w.changes = q.budgets.Watches.For(w.user), q.budgets.WatchBytes.For(following)
@@ -59,7 +59,7 @@ func (s *Service) Watch(ctx context.Context, r *kvoncev1.WatchRequest, send func
 type watchStream struct {
 	*requestHandler
 	request    *kvoncev1.WatchRequest
-	claim      access.Claim
+	creds      access.Credentials
 	need       access.Need
 	send       func(*kvoncev1.WatchResponse) error
 	sendFailed bool
@@ -114,7 +114,7 @@ func (w *watchStream) open(ctx context.Context) (watcher *watch.Watcher, listing
 		err = replica.ErrNotReady
 	}
 	if err == nil {
-		err = authorize(w.replica, view, w.claim, w.need)
+		err = authorize(w.replica, view, w.creds, w.need)
 	}
 	if err == nil {
 		err = validateWatch(r, view)
@@ -171,7 +171,7 @@ func (w *watchStream) deliver(frame *kvoncev1.WatchResponse) error {
 }
 
 func (w *watchStream) authorized() error {
-	return authorize(w.replica, w.replica.View(), w.claim, w.need)
+	return authorize(w.replica, w.replica.View(), w.creds, w.need)
 }
 
 // follow sends changes as they happen, and a heartbeat when there are none.

@@ -24,7 +24,7 @@ type frames <-chan *kvoncev1.WatchResponse
 
 func watchAs(t *testing.T, m *Node, token string, r *kvoncev1.WatchRequest) frames {
 	out := make(chan *kvoncev1.WatchResponse)
-	ctx := transport.WithClaim(t.Context(), bearer(token))
+	ctx := transport.WithCredentials(t.Context(), bearer(token))
 	go func() {
 		defer close(out)
 		_ = m.Service.Watch(ctx, r, func(frame *kvoncev1.WatchResponse) error {
@@ -75,13 +75,13 @@ func TestRevocationClosesOnlyTheAffectedWatches(t *testing.T) {
 		require.Equal(t, kvoncev1.Code_NOT_ALLOWED, code)
 		reader, writer := watchAs(t, follower, "reader", prefixA()).started(t), watchAs(t, follower, "writer", prefixA()).started(t)
 
-		chief, begin := transport.Caller{Claim: bearer("chief")}, time.Now()
+		chief, begin := transport.Caller{Credentials: bearer("chief")}, time.Now()
 		c.Settled(chief, changes(&kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveToken{RemoveToken: []byte(access.HashOf("reader"))}}))
 		_, code = reader.end()
 		require.Equal(t, kvoncev1.Code_UNAUTHENTICATED, code)
 		require.Less(t, time.Since(begin), time.Second, "an idle watch does not wait for its heartbeat")
 
-		c.Settled(transport.Caller{Claim: bearer("writer")}, Put("a/k", "v"))
+		c.Settled(transport.Caller{Credentials: bearer("writer")}, Put("a/k", "v"))
 		require.Len(t, (<-writer).GetEvents(), 1)
 		c.Settled(chief, changes(&kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_RemoveRole{RemoveRole: "writer"}}))
 		_, code = writer.end()

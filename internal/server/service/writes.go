@@ -33,8 +33,8 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 	if q.replayStored(c, w.GetSequence(), salt, command, progress, reply) {
 		return nil
 	}
-	recheck := q.reauthorization(c.Claim, command)
-	reply, err = q.admitExclusively(c.Claim, &decoded, reply)
+	recheck := q.reauthorization(c.Credentials, command)
+	reply, err = q.admitExclusively(c.Credentials, &decoded, reply)
 	if err != nil && !isDeniedBatch(&decoded, err) {
 		return err
 	}
@@ -44,7 +44,7 @@ func (q *requestHandler) write(c transport.Caller, r *kvoncev1.Request, reply fu
 	// have been stale.
 	p.Client, p.Verifier, p.Size = c.ClientID, q.verifier(c), len(command)+64
 	p.Request = &fsm.Request{Seq: w.GetSequence(), Progress: progress, Salt: salt, Command: command}
-	p.Reply, p.Trace, p.Recheck = q.onResult(c.Claim, reply), r.GetTrace(), recheck
+	p.Reply, p.Trace, p.Recheck = q.onResult(c.Credentials, reply), r.GetTrace(), recheck
 	if err != nil {
 		q.rejectByCancelling(responseToError(err), p, reply)
 	} else {
@@ -66,7 +66,7 @@ func (q *requestHandler) replayStored(c transport.Caller, seq uint64, salt, comm
 	if !ok {
 		return false
 	}
-	q.onResult(c.Claim, reply)(fsm.Result{Decision: d, Time: view.Time()}, nil)
+	q.onResult(c.Credentials, reply)(fsm.Result{Decision: d, Time: view.Time()}, nil)
 	if q.replica.Leads() == nil {
 		q.replica.Propose(replica.Proposal{
 			Keepalive: &fsm.Keepalive{Client: client, Verifier: v, Progress: p}, Size: 64,
@@ -80,15 +80,15 @@ func (q *requestHandler) replayStored(c transport.Caller, seq uint64, salt, comm
 // in flight at a time. Two concurrent removals could each pass the lockout check by relying on
 // credentials that the other removal deletes. If admitExclusively returns no error, the caller must
 // call the returned reply function.
-func (q *requestHandler) admitExclusively(claim access.Claim, c *fsm.Command, reply func(*kvoncev1.Response)) (func(*kvoncev1.Response), error) {
+func (q *requestHandler) admitExclusively(creds access.Credentials, c *fsm.Command, reply func(*kvoncev1.Response)) (func(*kvoncev1.Response), error) {
 	removes := func(c access.Change) bool { return c.Verb == access.RemoveToken || c.Verb == access.RemoveUser }
-	if err := q.admit(claim, c); err != nil || !slices.ContainsFunc(c.Access, removes) {
+	if err := q.admit(creds, c); err != nil || !slices.ContainsFunc(c.Access, removes) {
 		return reply, err
 	}
 	if !q.removing.CompareAndSwap(false, true) {
 		return nil, fmt.Errorf("another user or token is being deleted: %w", replica.ErrBusy)
 	}
-	if err := q.admit(claim, c); err != nil { // check again, because another removal may have just finished
+	if err := q.admit(creds, c); err != nil { // check again, because another removal may have just finished
 		q.removing.Store(false)
 		return nil, err
 	}
@@ -99,7 +99,7 @@ func (q *requestHandler) admitExclusively(claim access.Claim, c *fsm.Command, re
 // level, so that older versions never see that command in the log. It also rejects a command that
 // the caller is not authorized to run, or that would disconnect nodes. Only the leader has the
 // current state that these checks need, so other nodes report that they are not the leader.
-func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
+func (q *requestHandler) admit(creds access.Credentials, c *fsm.Command) error {
 	if err := q.replica.Leads(); err != nil {
 		return err
 	}
@@ -108,11 +108,11 @@ func (q *requestHandler) admit(claim access.Claim, c *fsm.Command) error {
 		return q.asRetryableDuringStartup(err)
 	}
 	if view.Access().Enabled {
-		if err := authorize(q.replica, view, claim, needsOf(c)...); err != nil {
+		if err := authorize(q.replica, view, creds, needsOf(c)...); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(checkLockout(view, claim, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c))
+	return cmp.Or(checkLockout(view, creds, c.Access), q.checkMemberCertificates(c), q.checkTLSFlag(c))
 }
 
 // proposalFor returns a proposal with the fields that determine a command's turn and pace.
@@ -126,9 +126,9 @@ func (q *requestHandler) proposalFor(caller transport.Caller, c *fsm.Command) re
 
 // queuedAs returns the identity under which a caller takes turns in the proposer.
 func (q *requestHandler) queuedAs(c transport.Caller) fairqueue.Caller {
-	caller := fairqueue.Caller{Client: c.ClientID, Secret: c.Verifier, Session: c.Session, Address: c.Claim.Address}
+	caller := fairqueue.Caller{Client: c.ClientID, Secret: c.Verifier, Session: c.Session, Address: c.Credentials.Address}
 	view := q.replica.View()
-	if u, ok := view.Access().Who(c.Claim, view.Time()); ok {
+	if u, ok := view.Access().Who(c.Credentials, view.Time()); ok {
 		caller.User = u.Name
 	}
 	return caller
@@ -165,7 +165,7 @@ func (q *requestHandler) cancel(c transport.Caller, m *kvoncev1.Cancel, reply fu
 	}
 	_, command, err := encodeCommand(m.GetCommand()) // only its fingerprint goes into the log
 	if err == nil {
-		err = q.admitClient(c.Claim)
+		err = q.admitClient(c.Credentials)
 	}
 	if err != nil {
 		return err
@@ -173,7 +173,7 @@ func (q *requestHandler) cancel(c transport.Caller, m *kvoncev1.Cancel, reply fu
 	q.replica.Propose(replica.Proposal{
 		Caller: q.queuedAs(c), Client: c.ClientID, Verifier: q.verifier(c), Size: 128,
 		Request: &fsm.Request{Seq: m.GetSequence(), Progress: progress, Cancel: true, Fingerprint: fsm.FingerprintOf(salt, command)},
-		Reply:   q.onResult(c.Claim, reply),
+		Reply:   q.onResult(c.Credentials, reply),
 	})
 	return nil
 }
@@ -194,9 +194,9 @@ func (q *requestHandler) proposeUnregistered(
 	caller transport.Caller, c *fsm.Command, trace []byte, reply func(*kvoncev1.Response),
 ) error {
 	command, err := encodeWithinLimit(c)
-	recheck := q.reauthorization(caller.Claim, command)
+	recheck := q.reauthorization(caller.Credentials, command)
 	if err == nil {
-		reply, err = q.admitExclusively(caller.Claim, c, reply)
+		reply, err = q.admitExclusively(caller.Credentials, c, reply)
 	}
 	if err != nil {
 		return err
@@ -204,7 +204,7 @@ func (q *requestHandler) proposeUnregistered(
 	reply = q.consumerCalls.counting(c, reply)
 	p := q.proposalFor(caller, c)
 	p.Item, p.Size = &fsm.Item{Kind: fsm.ItemUnregistered, Command: command}, len(command)+16
-	p.Reply, p.Trace, p.Recheck = q.onResult(recipientOf(caller.Claim, c), reply), trace, recheck
+	p.Reply, p.Trace, p.Recheck = q.onResult(recipientOf(caller.Credentials, c), reply), trace, recheck
 	q.proposeIfSpace(c, p, reply)
 	return nil
 }

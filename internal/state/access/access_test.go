@@ -35,7 +35,7 @@ func hash(c byte) Hash { return Hash(strings.Repeat(string(c), hashBytes)) }
 func TestGrantsDetermineWhatAUserMayDo(t *testing.T) {
 	r := sampleRules(t)
 	user := func(name string) *User {
-		u, ok := r.Who(Claim{Name: name}, 0)
+		u, ok := r.Who(Credentials{Name: name}, 0)
 		require.True(t, ok)
 		return u
 	}
@@ -107,21 +107,21 @@ func TestGrantCoversRangeOnlyIfItCoversEveryKey(t *testing.T) {
 func TestUsersAreAuthenticatedByTokenOrCertificate(t *testing.T) {
 	r := sampleRules(t)
 	for _, x := range []struct {
-		claim Claim
+		creds Credentials
 		now   uint64
 		name  string
 	}{
-		{Claim{Token: hash('a')}, 1 << 50, anna},
-		{Claim{Token: hash('b')}, 49, bill},
-		{Claim{Token: hash('b')}, 50, ""},
-		{Claim{Token: hash('c')}, 0, ""},
-		{Claim{Token: hash('c'), Name: anna}, 0, ""}, // a valid certificate does not override an invalid token
-		{Claim{Token: hash('b'), Name: anna}, 0, bill},
-		{Claim{Name: anna}, 0, anna},
-		{Claim{Name: "Anna"}, 0, ""},
-		{Claim{}, 0, ""},
+		{Credentials{Token: hash('a')}, 1 << 50, anna},
+		{Credentials{Token: hash('b')}, 49, bill},
+		{Credentials{Token: hash('b')}, 50, ""},
+		{Credentials{Token: hash('c')}, 0, ""},
+		{Credentials{Token: hash('c'), Name: anna}, 0, ""}, // a valid certificate does not override an invalid token
+		{Credentials{Token: hash('b'), Name: anna}, 0, bill},
+		{Credentials{Name: anna}, 0, anna},
+		{Credentials{Name: "Anna"}, 0, ""},
+		{Credentials{}, 0, ""},
 	} {
-		u, ok := r.Who(x.claim, x.now)
+		u, ok := r.Who(x.creds, x.now)
 		require.Equal(t, x.name != "", ok, "%+v", x)
 		if ok {
 			require.Equal(t, x.name, u.Name)
@@ -196,14 +196,14 @@ func FuzzDecode(f *testing.F) {
 
 // Any non-empty Authorization header is treated as a token, even if it matches no user. A malformed
 // header must never fall back to certificate authentication.
-func FuzzClaimOf(f *testing.F) {
+func FuzzCredentialsOf(f *testing.F) {
 	f.Add("Bearer token")
 	f.Add("Basic YTpi")
 	f.Add("\tbearer")
 	f.Fuzz(func(t *testing.T, authorization string) {
 		trimmed := strings.TrimSpace(authorization)
-		require.Equal(t, trimmed == "", ClaimOf(authorization, "anna").Token == "")
-		require.Equal(t, HashOf(trimmed), ClaimOf("Bearer "+authorization, "").Token)
+		require.Equal(t, trimmed == "", CredentialsOf(authorization, "anna").Token == "")
+		require.Equal(t, HashOf(trimmed), CredentialsOf("Bearer "+authorization, "").Token)
 	})
 }
 
@@ -215,6 +215,6 @@ func TestListOfExpiredTokensIsBoundedAndNotEncoded(t *testing.T) {
 	}
 	r = r.WithoutEnded(1)
 	require.Len(t, r.expired, maxExpired)
-	require.Contains(t, r.Diagnose(Claim{Token: token}), "has expired")
+	require.Contains(t, r.Diagnose(Credentials{Token: token}), "has expired")
 	require.Equal(t, new(Rules).Append(nil), r.Append(nil))
 }

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Claim holds the credentials of a request.
-type Claim struct {
+// Credentials holds the credentials of a request.
+type Credentials struct {
 	// Token is the hash of the bearer token. It takes precedence over Name.
 	Token Hash
 	// Malformed is true if the Authorization header is not of the form "Bearer TOKEN". This field
@@ -28,10 +28,10 @@ func HashOf(token string) Hash {
 	return Hash(sum[:])
 }
 
-// ClaimOf builds credentials from an Authorization header (RFC 6750, section 2.1) and the common
+// CredentialsOf builds credentials from an Authorization header (RFC 6750, section 2.1) and the common
 // name of a verified client certificate. Either may be empty.
-func ClaimOf(authorization, certificate string) Claim {
-	c := Claim{Name: certificate}
+func CredentialsOf(authorization, certificate string) Credentials {
+	c := Credentials{Name: certificate}
 	scheme, token, _ := strings.Cut(strings.TrimSpace(authorization), " ")
 	switch {
 	case scheme == "":
@@ -45,7 +45,7 @@ func ClaimOf(authorization, certificate string) Claim {
 }
 
 // Who returns the user that the credentials identify at the given cluster time.
-func (r *Rules) Who(c Claim, now uint64) (*User, bool) {
+func (r *Rules) Who(c Credentials, now uint64) (*User, bool) {
 	name := c.Name
 	if c.Token != "" {
 		i, ok := find(r.Tokens, string(c.Token))
@@ -63,7 +63,7 @@ func (r *Rules) Who(c Claim, now uint64) (*User, bool) {
 
 // Diagnose explains why [Rules.Who] rejected the credentials. The text goes to an unauthenticated
 // caller, so it describes only what that caller sent, and never names the owner of a token.
-func (r *Rules) Diagnose(c Claim) string {
+func (r *Rules) Diagnose(c Credentials) string {
 	_, stored := find(r.Tokens, string(c.Token))
 	switch {
 	case c.Token == "" && c.Name == "":

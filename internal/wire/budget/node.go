@@ -41,12 +41,12 @@ type Node struct {
 	Backups, Registrations, Disk, InvalidRequests atomic.Uint64
 	RegistrationRate                              RegistrationLimiter
 
-	identify func(access.Claim) (User, bool)
+	identify func(access.Credentials) (User, bool)
 }
 
 // NewNode returns the pools for a process with the given memory limit, which is 0 if unknown. The
 // identify function returns the user of an authenticated caller. It may be nil.
-func NewNode(memoryLimit uint64, identify func(access.Claim) (User, bool)) *Node {
+func NewNode(memoryLimit uint64, identify func(access.Credentials) (User, bool)) *Node {
 	buffers := int64(max(minBufferBytes, min(memoryLimit, 1<<40)/memoryShare))
 	return &Node{
 		RequestBytes: NewPool("request_bytes", buffers), ResponseBytes: NewPool("response_bytes", 2*buffers),
@@ -67,7 +67,7 @@ func Of(backend any) *Node {
 }
 
 // UserOf returns who is charged for a caller's requests.
-func (n *Node) UserOf(c access.Claim) User {
+func (n *Node) UserOf(c access.Credentials) User {
 	if c.Local {
 		return User{Operator: true}
 	}

@@ -102,9 +102,9 @@ func TestLoweredLimitOverdrawsOnlyTheLargerUser(t *testing.T) {
 
 func TestAnonymousCallersAreChargedByHost(t *testing.T) {
 	n := NewNode(0, nil)
-	require.Equal(t, n.UserOf(access.Claim{Address: "[::1]:1"}), n.UserOf(access.Claim{Address: "[::1]:2"}))
-	require.NotEqual(t, n.UserOf(access.Claim{Address: "127.0.0.1:1"}), n.UserOf(access.Claim{Address: "127.0.0.2:1"}))
-	require.True(t, n.UserOf(access.Claim{Local: true}).Operator)
+	require.Equal(t, n.UserOf(access.Credentials{Address: "[::1]:1"}), n.UserOf(access.Credentials{Address: "[::1]:2"}))
+	require.NotEqual(t, n.UserOf(access.Credentials{Address: "127.0.0.1:1"}), n.UserOf(access.Credentials{Address: "127.0.0.2:1"}))
+	require.True(t, n.UserOf(access.Credentials{Local: true}).Operator)
 }
 
 func TestSlowReaderOfAFrameIsEvictedLaterThanAStalledOne(t *testing.T) {

@@ -51,7 +51,7 @@ var accessFailures = [...]Failure{
 const monitorLevel = 3
 
 func grantsMonitor(c access.Change) bool {
-	return slices.ContainsFunc(c.Role.Grants, func(g access.Grant) bool { return g.Right == access.Monitor })
+	return slices.ContainsFunc(c.Role.Grants, func(g access.Grant) bool { return g.Permission == access.Monitor })
 }
 
 func (s *State) setAccess(changes []access.Change) *Response {

@@ -15,7 +15,7 @@ import (
 // given TTL, and enable authentication.
 func enableAuthChanges(ttl uint64) []access.Change {
 	return []access.Change{
-		{Verb: access.SetRole, Role: access.Role{Name: "chief", Grants: []access.Grant{{Right: access.Administer}}}},
+		{Verb: access.SetRole, Role: access.Role{Name: "chief", Grants: []access.Grant{{Permission: access.Administer}}}},
 		{Verb: access.SetUser, User: access.User{Name: "anna", Roles: []string{"chief"}}},
 		{Verb: access.AddToken, Token: access.Token{Hash: access.Hash(strings.Repeat("a", 32)), User: "anna", End: ttl}},
 		{Verb: access.Enable},
@@ -107,7 +107,7 @@ func TestAccessRulesAtQuotaFitInSnapshot(t *testing.T) {
 	w.apply(&Entry{NewLevel: 2})
 	grants := make([]access.Grant, 256)
 	for i := range grants {
-		grants[i] = access.Grant{Right: access.Read, Space: access.Keys, Name: strings.Repeat("k", access.MaxGranted)}
+		grants[i] = access.Grant{Permission: access.Read, Space: access.Keys, Name: strings.Repeat("k", access.MaxGranted)}
 	}
 	failure := NoFailure
 	for i := 0; i < 64 && failure == NoFailure; i++ {
@@ -119,8 +119,8 @@ func TestAccessRulesAtQuotaFitInSnapshot(t *testing.T) {
 }
 
 func TestMonitorPermissionIsUnknownBelowLevel3(t *testing.T) {
-	granting := func(r access.Right, before ...access.Change) *Command {
-		role := access.Role{Name: "r", Grants: []access.Grant{{Right: r}}}
+	granting := func(r access.Permission, before ...access.Change) *Command {
+		role := access.Role{Name: "r", Grants: []access.Grant{{Permission: r}}}
 		return &Command{Kind: SetAccess, Access: append(before, access.Change{Verb: access.SetRole, Role: role})}
 	}
 	failing := access.Change{Verb: access.RemoveUser, User: access.User{Name: "missing"}}

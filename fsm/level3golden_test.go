@@ -58,7 +58,7 @@ func TestLevel3MatchesGoldenFile(t *testing.T) {
 	w.expect(NoFailure, nil, &Command{Kind: SetSettings, Changes: []Change{
 		{InboxMemoryBytes, 64 * mib}, {InboxConsumerRecords, 4}, {InboxConsumerBytes, 8 * mib},
 		{HTTPKeyRecords, 7}, {HTTPKeyBytes, 2 * mib}, {EphemeralKeys, 2}}})
-	monitor := access.Role{Name: "dashboard", Grants: []access.Grant{{Right: access.Monitor}}}
+	monitor := access.Role{Name: "dashboard", Grants: []access.Grant{{Permission: access.Monitor}}}
 	w.expect(NoFailure, nil, &Command{Kind: SetAccess, Access: []access.Change{{Verb: access.SetRole, Role: monitor}}})
 	w.recordInboxCalls()
 	w.expect(NoFailure, nil, &Command{Kind: SetSettings, Changes: []Change{{InboxRetention, 2000}}})

@@ -14,7 +14,7 @@ func TestSourceKeysOfResultsAreStoredAtLevel3AndAbove(t *testing.T) {
 		w := newWorld(t)
 		w.apply(&Entry{NewLevel: level})
 		require.Zero(t, w.run(&Command{Kind: SetAccess, Access: []access.Change{
-			{Verb: access.SetRole, Role: access.Role{Name: "r", Grants: []access.Grant{{Right: access.Administer}}}},
+			{Verb: access.SetRole, Role: access.Role{Name: "r", Grants: []access.Grant{{Permission: access.Administer}}}},
 			{Verb: access.SetUser, User: access.User{Name: "u", Roles: []string{"r"}}},
 			{Verb: access.Enable},
 		}}).Failure)

@@ -71,7 +71,7 @@ var roleSetCommand = &command{
 // permissions whose flags were set.
 func clusterGrantFlags(fs *pflag.FlagSet) func() []*kvoncev1.Grant {
 	flags := []struct {
-		permission access.Right
+		permission access.Permission
 		given      *bool
 	}{
 		{access.Monitor, fs.Bool("monitor", false, "read metrics, status, clients and settings")},

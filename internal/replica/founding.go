@@ -31,7 +31,7 @@ func founded(view *fsm.State) bool {
 // secret. The service would reject this change as a lockout, but the operator can issue the first
 // token through a node's admin socket.
 func initialAuthItem() fsm.Item {
-	role := access.Role{Name: kvoncev1.AdministratorRole, Grants: []access.Grant{{Right: access.Administer}}}
+	role := access.Role{Name: kvoncev1.AdministratorRole, Grants: []access.Grant{{Permission: access.Administer}}}
 	user := access.User{Name: kvoncev1.RootUser, Roles: []string{role.Name}}
 	command := fsm.Command{Kind: fsm.SetAccess, Access: []access.Change{
 		{Verb: access.SetRole, Role: role},

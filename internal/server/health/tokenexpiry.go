@@ -18,7 +18,7 @@ func TokenWarnings(rules *access.Rules, now uint64) []Warning {
 	}
 	administrators := map[string]bool{}
 	for i := range rules.Users {
-		if u := &rules.Users[i]; rules.May(u, access.Need{Right: access.Administer}) {
+		if u := &rules.Users[i]; rules.May(u, access.Need{Permission: access.Administer}) {
 			administrators[u.Name] = true
 		}
 	}

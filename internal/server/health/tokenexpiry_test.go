@@ -19,7 +19,7 @@ func TestLastAdministratorTokenIsReportedBeforeItExpires(t *testing.T) {
 		rules, reason, _ = rules.With(0, changes)
 		require.Equal(t, access.None, reason)
 	}
-	apply(access.Change{Verb: access.SetRole, Role: access.Role{Name: "admin", Grants: []access.Grant{{Right: access.Administer}}}},
+	apply(access.Change{Verb: access.SetRole, Role: access.Role{Name: "admin", Grants: []access.Grant{{Permission: access.Administer}}}},
 		access.Change{Verb: access.SetUser, User: access.User{Name: "root", Roles: []string{"admin"}}},
 		access.Change{Verb: access.SetUser, User: access.User{Name: "anna"}},
 		token("a", "root", day), token("b", "root", 30*day), token("c", "anna", 0))

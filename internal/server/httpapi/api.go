@@ -69,7 +69,7 @@ var operations = slices.Concat([]operation{
 
 // pathPermissions holds the permissions required for cluster-wide paths. For other paths, the
 // required permissions depend on the keys and consumers that the request accesses.
-var pathPermissions = map[string]access.Right{
+var pathPermissions = map[string]access.Permission{
 	"/v1/status": access.Monitor, "/v1/cluster": access.Monitor, "/v1/clients": access.Monitor,
 	"/v1/snapshot": access.Operate,
 }

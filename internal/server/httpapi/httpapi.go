@@ -41,7 +41,7 @@ type Node interface {
 	ListClients(context.Context, *kvoncev1.ListClientsRequest) (*kvoncev1.ListClientsResponse, error)
 	// CheckPermission checks that the caller has the cluster-wide permission that the path
 	// requires. It returns nil if the caller does, and an error response otherwise.
-	CheckPermission(ctx context.Context, right access.Right, path string) *kvoncev1.Response
+	CheckPermission(ctx context.Context, right access.Permission, path string) *kvoncev1.Response
 	// WhoAmI returns the caller's user name, or an error response if authentication fails.
 	WhoAmI(ctx context.Context, path string) (user string, denial *kvoncev1.Response)
 	// DataGrants returns a user's permissions for keys and messages.

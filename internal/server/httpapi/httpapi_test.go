@@ -65,7 +65,7 @@ func (f stubNode) Survey(context.Context, *kvoncev1.StatusResponse) []*kvoncev1.
 	return []*kvoncev1.StatusResponse{{NodeId: "n1", Role: "leader", Duplicates: 7,
 		Writes: &kvoncev1.Times{AtMost: []*kvoncev1.TimeBound{{Seconds: 0.5}}}}, {NodeId: "n2"}}
 }
-func (f stubNode) CheckPermission(context.Context, access.Right, string) *kvoncev1.Response {
+func (f stubNode) CheckPermission(context.Context, access.Permission, string) *kvoncev1.Response {
 	if c := f.response.GetCode(); c == kvoncev1.Code_UNAUTHENTICATED || c == kvoncev1.Code_NOT_ALLOWED {
 		return f.response
 	}
@@ -77,7 +77,7 @@ func (f stubNode) WhoAmI(context.Context, string) (string, *kvoncev1.Response) {
 }
 
 func (stubNode) DataGrants(string) []access.Grant {
-	return []access.Grant{{Right: access.Read, Space: access.Keys, Name: "shop/", Beginning: true}}
+	return []access.Grant{{Permission: access.Read, Space: access.Keys, Name: "shop/", Beginning: true}}
 }
 
 func (f stubNode) Call(context.Context, *kvoncev1.Request) *kvoncev1.Response {

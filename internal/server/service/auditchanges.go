@@ -65,7 +65,7 @@ func eventOfMessage(c *fsm.Command, out *kvoncev1.Response) audit.Event {
 func addChanges(e *audit.Event, c *fsm.Command, result *kvoncev1.CommandResult) {
 	results := result.GetOps()
 	for i, op := range opsThatRan(c, result) {
-		onlyReads := needOf(&op).Right == access.Read
+		onlyReads := needOf(&op).Permission == access.Read
 		if onlyReads || (i < len(results) && foundNothing(op.Kind, results[i])) {
 			continue
 		}

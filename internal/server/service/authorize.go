@@ -92,7 +92,7 @@ func (s *Service) UserOf(c transport.Caller) string {
 
 // CheckPermission returns nil if the caller has the cluster-wide permission that an HTTP path
 // requires. Otherwise it records the denial in the audit log and returns an error response.
-func (s *Service) CheckPermission(ctx context.Context, permission access.Right, path string) *kvoncev1.Response {
+func (s *Service) CheckPermission(ctx context.Context, permission access.Permission, path string) *kvoncev1.Response {
 	err := s.authorizeCluster(ctx, permission)
 	if err == nil {
 		return nil
@@ -102,8 +102,8 @@ func (s *Service) CheckPermission(ctx context.Context, permission access.Right, 
 }
 
 // authorizeCluster checks a cluster-wide permission.
-func (s *Service) authorizeCluster(ctx context.Context, permission access.Right) error {
-	return s.authorizeCaller(ctx, access.Need{Right: permission})
+func (s *Service) authorizeCluster(ctx context.Context, permission access.Permission) error {
+	return s.authorizeCaller(ctx, access.Need{Permission: permission})
 }
 
 // authorizeCaller is like authorize, but works on any node and before its state is loaded.
@@ -137,7 +137,7 @@ func (s *Service) policy() protection.Policy {
 }
 
 // requirePermission returns a gRPC status error if the caller lacks a cluster-wide permission.
-func (s *Service) requirePermission(ctx context.Context, permission access.Right) error {
+func (s *Service) requirePermission(ctx context.Context, permission access.Permission) error {
 	return statusOf(s.authorizeCluster(ctx, permission))
 }
 
@@ -181,9 +181,9 @@ func (q *requestHandler) admitClient(creds access.Credentials) error {
 func needsOf(c *fsm.Command) (needs []access.Need) {
 	switch {
 	case c.Kind == fsm.SetSettings || c.Kind == fsm.SetAccess || c.Kind == fsm.ResetClockMark:
-		return []access.Need{{Right: access.Administer}}
+		return []access.Need{{Permission: access.Administer}}
 	case c.Kind == fsm.ExpireClients || c.Kind == fsm.ImportItems:
-		return []access.Need{{Right: access.Operate}}
+		return []access.Need{{Permission: access.Operate}}
 	case c.Kind == fsm.ProcessBatch:
 		for i := range c.Calls {
 			needs = append(needs, needsOf(callAt(c, i))...)
@@ -194,7 +194,7 @@ func needsOf(c *fsm.Command) (needs []access.Need) {
 		return []access.Need{needOf(&c.Op)}
 	}
 	for i := range c.Txn.Compares {
-		needs = append(needs, access.Need{Right: access.Read, Space: access.Keys, Name: string(c.Txn.Compares[i].Key)})
+		needs = append(needs, access.Need{Permission: access.Read, Space: access.Keys, Name: string(c.Txn.Compares[i].Key)})
 	}
 	for _, ops := range [...][]fsm.Op{c.Txn.Then, c.Txn.Else} {
 		for i := range ops {
@@ -220,13 +220,13 @@ func needOf(o *fsm.Op) access.Need {
 	if o.Kind == fsm.DeleteRange || o.Kind == fsm.ReadRange {
 		return needOfRange(permission, o.Key, o.End)
 	}
-	return access.Need{Right: permission, Space: access.Keys, Name: string(o.Key)}
+	return access.Need{Permission: permission, Space: access.Keys, Name: string(o.Key)}
 }
 
 // needOfRange returns the permission required for a key range. A range that can contain only one
 // key is treated as that key.
-func needOfRange(permission access.Right, start, end []byte) access.Need {
-	n := access.Need{Right: permission, Space: access.Keys, Name: string(start)}
+func needOfRange(permission access.Permission, start, end []byte) access.Need {
+	n := access.Need{Permission: permission, Space: access.Keys, Name: string(start)}
 	if string(end) != n.Name+"\x00" {
 		n.Range, n.End = true, string(end)
 	}
@@ -246,17 +246,17 @@ func needOfCall(c *inbox.Call) []access.Need {
 	case c.Scope == inbox.ScopeHTTP:
 		return nil
 	case slices.Contains(operatorCalls, c.Kind):
-		return []access.Need{{Right: access.Operate}}
+		return []access.Need{{Permission: access.Operate}}
 	}
 	// Both operators and workers may make these calls. A worker discards a dead letter after
 	// notifying its sender, and declares the retention of its own consumer.
 	operators := c.Kind == inbox.Discard || c.Kind == inbox.SetConsumer
-	return []access.Need{{Right: access.Write, Space: access.Messages, Name: c.Name, Operators: operators}}
+	return []access.Need{{Permission: access.Write, Space: access.Messages, Name: c.Name, Operators: operators}}
 }
 
 // needOfRead returns the permission that a read requires.
 func needOfRead(m *kvoncev1.Read) access.Need {
-	n := access.Need{Right: access.Read, Space: access.Keys}
+	n := access.Need{Permission: access.Read, Space: access.Keys}
 	switch k := m.GetKind().(type) {
 	case *kvoncev1.Read_Get:
 		n.Name = string(k.Get.GetKey())
@@ -273,12 +273,12 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 		case *kvoncev1.InboxRead_Stats:
 			n.Name, n.Range = "", true
 		case *kvoncev1.InboxRead_Export, *kvoncev1.InboxRead_CheckImport:
-			return access.Need{Right: access.Operate}
+			return access.Need{Permission: access.Operate}
 		}
 	case *kvoncev1.Read_Client, *kvoncev1.Read_Locks:
-		return access.Need{Right: access.Monitor}
+		return access.Need{Permission: access.Monitor}
 	default:
-		return access.Need{Right: access.Administer}
+		return access.Need{Permission: access.Administer}
 	}
 	return n
 }

@@ -23,8 +23,8 @@ import (
 
 func bearer(token string) access.Credentials { return access.CredentialsOf("Bearer "+token, "") }
 
-func grant(right kvoncev1.Grant_Right, space kvoncev1.Grant_Space, name string) *kvoncev1.Grant {
-	return &kvoncev1.Grant{Right: right, Space: space, Name: []byte(name), Beginning: name != ""}
+func grant(permission kvoncev1.Grant_Right, space kvoncev1.Grant_Space, name string) *kvoncev1.Grant {
+	return &kvoncev1.Grant{Right: permission, Space: space, Name: []byte(name), Beginning: name != ""}
 }
 
 func changes(list ...*kvoncev1.AccessChange) *kvoncev1.Request {

@@ -53,7 +53,7 @@ func (s *Service) identify(c access.Credentials) (budget.User, bool) {
 	if !ok {
 		return budget.User{}, false
 	}
-	return budget.User{Name: u.Name, Operator: view.Access().May(u, access.Need{Right: access.Operate})}, true
+	return budget.User{Name: u.Name, Operator: view.Access().May(u, access.Need{Permission: access.Operate})}, true
 }
 
 // take charges a request to its caller, and returns the account and the amount.

@@ -89,7 +89,7 @@ func (s *Service) loadedReplica() *replica.Replica {
 
 // authorizedReplica checks a cluster-wide permission and returns the replica. It fails if the
 // replica is not ready yet.
-func (s *Service) authorizedReplica(ctx context.Context, permission access.Right) (*replica.Replica, error) {
+func (s *Service) authorizedReplica(ctx context.Context, permission access.Permission) (*replica.Replica, error) {
 	// Get the replica before checking the permission, because the access rules may be stale until
 	// the replica is loaded.
 	k := s.loadedReplica()

@@ -81,7 +81,7 @@ func TestEnumValuesMatchWireProtocol(t *testing.T) {
 	} {
 		require.Equal(t, wire, kvoncev1.InboxResult_Status(core))
 	}
-	for core, wire := range map[access.Right]kvoncev1.Grant_Right{
+	for core, wire := range map[access.Permission]kvoncev1.Grant_Right{
 		access.Read: kvoncev1.Grant_READ, access.Write: kvoncev1.Grant_WRITE, access.Operate: kvoncev1.Grant_OPERATE, access.Administer: kvoncev1.Grant_ADMINISTER,
 	} {
 		require.Equal(t, wire, kvoncev1.Grant_Right(core))

@@ -18,7 +18,7 @@ func (s *Service) FromOperator(c transport.Caller, r *kvoncev1.Request) bool {
 		return false
 	}
 	view := q.replica.View()
-	if authorize(q.replica, view, c.Credentials, access.Need{Right: access.Operate}) != nil {
+	if authorize(q.replica, view, c.Credentials, access.Need{Permission: access.Operate}) != nil {
 		return false
 	}
 	if m := r.GetRegister(); m != nil {

@@ -48,7 +48,7 @@ func accessChangesOf(m *kvoncev1.ChangeAccess) (changes []access.Change, err err
 func roleOf(m *kvoncev1.Role) access.Role {
 	r := access.Role{Name: m.GetName()}
 	for _, g := range m.GetGrants() {
-		r.Grants = append(r.Grants, access.Grant{Right: access.Right(min(uint32(g.GetRight()), 255)), Space: access.Space(min(uint32(g.GetSpace()), 255)), Name: string(g.GetName()), Beginning: g.GetBeginning()})
+		r.Grants = append(r.Grants, access.Grant{Permission: access.Permission(min(uint32(g.GetRight()), 255)), Space: access.Space(min(uint32(g.GetSpace()), 255)), Name: string(g.GetName()), Beginning: g.GetBeginning()})
 	}
 	return r
 }
@@ -58,7 +58,7 @@ func accessTo(r *access.Rules, now uint64) *kvoncev1.Access {
 	for _, role := range r.Roles {
 		x := &kvoncev1.Role{Name: role.Name}
 		for _, g := range role.Grants {
-			x.Grants = append(x.Grants, &kvoncev1.Grant{Right: kvoncev1.Grant_Right(g.Right), Space: kvoncev1.Grant_Space(g.Space), Name: []byte(g.Name), Beginning: g.Beginning})
+			x.Grants = append(x.Grants, &kvoncev1.Grant{Right: kvoncev1.Grant_Right(g.Permission), Space: kvoncev1.Grant_Space(g.Space), Name: []byte(g.Name), Beginning: g.Beginning})
 		}
 		out.Roles = append(out.Roles, x)
 	}

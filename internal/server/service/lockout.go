@@ -20,7 +20,7 @@ func checkLockout(view *fsm.State, creds access.Credentials, changes []access.Ch
 	}
 	isAdmin := func(c access.Credentials) bool {
 		u, ok := next.Who(c, view.Time())
-		return ok && next.May(u, access.Need{Right: access.Administer})
+		return ok && next.May(u, access.Need{Permission: access.Administer})
 	}
 	isAdminToken := func(t access.Token) bool { return isAdmin(access.Credentials{Token: t.Hash}) }
 	addsAdminToken := func(c access.Change) bool { return c.Verb == access.AddToken && isAdminToken(c.Token) }

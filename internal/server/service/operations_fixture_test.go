@@ -43,7 +43,7 @@ func newTestState(t *testing.T) *testState {
 
 	// A message's response lists its sources only if authentication is enabled.
 	s.apply(unregisteredItem(&fsm.Command{Kind: fsm.SetAccess, Access: []access.Change{
-		{Verb: access.SetRole, Role: access.Role{Name: "root", Grants: []access.Grant{{Right: access.Administer}}}},
+		{Verb: access.SetRole, Role: access.Role{Name: "root", Grants: []access.Grant{{Permission: access.Administer}}}},
 		{Verb: access.SetUser, User: access.User{Name: "root", Roles: []string{"root"}}},
 		{Verb: access.Enable},
 	}}))

@@ -89,7 +89,7 @@ func TestOperationsThatOnlyDeleteOrSetExpiryContinueOnFullDisks(t *testing.T) {
 }
 
 // placeWithoutNeed finds a place in a command where the operation needs no permission for a key.
-func (o observedOp) placeWithoutNeed(right access.Right, key string) (place string, found bool) {
+func (o observedOp) placeWithoutNeed(permission access.Permission, key string) (place string, found bool) {
 	ops := []fsm.Op{o.op}
 	commands := map[string]*fsm.Command{
 		"in a then branch":  {Kind: fsm.Transaction, Txn: fsm.Txn{Then: ops}},
@@ -100,7 +100,7 @@ func (o observedOp) placeWithoutNeed(right access.Right, key string) (place stri
 		commands["as a single command"] = &fsm.Command{Kind: o.op.Kind, Op: o.op}
 	}
 	for _, place := range slices.Sorted(maps.Keys(commands)) {
-		if !includesPermission(needsOf(commands[place]), right, key) {
+		if !includesPermission(needsOf(commands[place]), permission, key) {
 			return place, true
 		}
 	}
@@ -108,10 +108,10 @@ func (o observedOp) placeWithoutNeed(right access.Right, key string) (place stri
 }
 
 // includesPermission reports whether a user who meets all needs has a permission for a key.
-func includesPermission(needs []access.Need, right access.Right, key string) bool {
+func includesPermission(needs []access.Need, permission access.Permission, key string) bool {
 	return slices.ContainsFunc(needs, func(need access.Need) bool {
-		impliesRight := need.Right == right || need.Right == access.Write
-		if need.Space != access.Keys || !impliesRight {
+		impliesPermission := need.Permission == permission || need.Permission == access.Write
+		if need.Space != access.Keys || !impliesPermission {
 			return false
 		}
 		if !need.Range {

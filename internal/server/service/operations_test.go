@@ -21,13 +21,13 @@ import (
 // operation describes one form of a member of Op. Its fields are what several functions decide
 // with a default, which would be silently wrong for a new operation.
 type operation struct {
-	fields     string        // in the text format, for the key "k"
-	level      uint64        // Kind.minLevel
-	permission access.Right  // needOf
-	keys       keyRange      // needOf
-	grows      bool          // storesValue
-	cost       time.Duration // costOfOp
-	result     int           // resultOfOps
+	fields     string            // in the text format, for the key "k"
+	level      uint64            // Kind.minLevel
+	permission access.Permission // needOf
+	keys       keyRange          // needOf
+	grows      bool              // storesValue
+	cost       time.Duration     // costOfOp
+	result     int               // resultOfOps
 }
 
 // keyRange has no end if it is a single key.
@@ -94,7 +94,7 @@ func (o operation) check(t *testing.T, text string) {
 	state := newTestState(t)
 	state.runTxn(fsm.Op{Kind: fsm.Put, Key: []byte("k"), Value: make([]byte, storedBytes)})
 	wire, op := parseOp(t, text)
-	need := access.Need{Right: o.permission, Space: access.Keys, Name: o.keys.start, End: o.keys.end, Range: o.keys.end != ""}
+	need := access.Need{Permission: o.permission, Space: access.Keys, Name: o.keys.start, End: o.keys.end, Range: o.keys.end != ""}
 	assert.Equal(t, o.level, transactionOf(op).Level(), "Kind.minLevel")
 	assert.Equal(t, need, needOf(&op), "needOf")
 	assert.Equal(t, o.grows, storesValue(op), "storesValue")

@@ -45,7 +45,7 @@ func needsToSee(a *fsm.Response) (needs []access.Need) {
 		sources = inferSources(a.Ops)
 	}
 	for _, s := range sources {
-		n := access.Need{Right: access.Read, Space: access.Keys, Name: string(s.Key)}
+		n := access.Need{Permission: access.Read, Space: access.Keys, Name: string(s.Key)}
 		if s.Range {
 			n = needOfRange(access.Read, s.Key, s.End)
 		}

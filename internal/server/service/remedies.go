@@ -34,7 +34,7 @@ func registrationItem(view *fsm.State, creds access.Credentials, reg registry.Re
 	if known {
 		reg.User = u.Name
 	}
-	operates := known && rules.May(u, access.Need{Right: access.Operate})
+	operates := known && rules.May(u, access.Need{Permission: access.Operate})
 	switch {
 	// Without authentication every caller is an operator, so only kvclient gets a reserve.
 	case (operates || !rules.Enabled) && kvoncev1.IsOneShot(reg.Name, reg.TTL):

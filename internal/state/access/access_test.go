@@ -18,7 +18,7 @@ const anna, bill = "anna", "bill"
 func sampleRules(t testing.TB) *Rules {
 	t.Helper()
 	r, why, about := (&Rules{}).With(0, []Change{
-		{Verb: SetRole, Role: Role{"chief", []Grant{{Right: Administer}}}},
+		{Verb: SetRole, Role: Role{"chief", []Grant{{Permission: Administer}}}},
 		{Verb: SetRole, Role: Role{"shop", []Grant{{Read, Keys, "config/", true}, {Write, Keys, "orders/", true}, {Write, Messages, "payments", false}, {Write, Keys, "one", false}}}},
 		{Verb: SetUser, User: User{anna, []string{"chief"}}},
 		{Verb: SetUser, User: User{bill, []string{"shop"}}},
@@ -39,7 +39,9 @@ func TestGrantsDetermineWhatAUserMayDo(t *testing.T) {
 		require.True(t, ok)
 		return u
 	}
-	key := func(right Right, name string) Need { return Need{Right: right, Space: Keys, Name: name} }
+	key := func(permission Permission, name string) Need {
+		return Need{Permission: permission, Space: Keys, Name: name}
+	}
 	for _, x := range []struct {
 		need Need
 		may  bool
@@ -54,15 +56,15 @@ func TestGrantsDetermineWhatAUserMayDo(t *testing.T) {
 		{key(Write, "one"), true},
 		{key(Write, "one/more"), false},
 		{key(Read, ""), false},
-		{Need{Right: Read, Space: Keys, Name: "orders/", Range: true, End: "orders0"}, true},
-		{Need{Right: Read, Space: Keys, Name: "orders/a", Range: true, End: "orders/b"}, true},
-		{Need{Right: Read, Space: Keys, Name: "orders/", Range: true, End: "orders1"}, false},
-		{Need{Right: Read, Space: Keys, Name: "orders/", Range: true}, false},
-		{Need{Right: Read, Space: Keys, Name: "one", Range: true, End: "one\x00"}, false},
-		{Need{Right: Write, Space: Messages, Name: "payments"}, true},
-		{Need{Right: Write, Space: Messages, Name: "payments2"}, false},
-		{Need{Right: Operate}, false},
-		{Need{Right: Administer}, false},
+		{Need{Permission: Read, Space: Keys, Name: "orders/", Range: true, End: "orders0"}, true},
+		{Need{Permission: Read, Space: Keys, Name: "orders/a", Range: true, End: "orders/b"}, true},
+		{Need{Permission: Read, Space: Keys, Name: "orders/", Range: true, End: "orders1"}, false},
+		{Need{Permission: Read, Space: Keys, Name: "orders/", Range: true}, false},
+		{Need{Permission: Read, Space: Keys, Name: "one", Range: true, End: "one\x00"}, false},
+		{Need{Permission: Write, Space: Messages, Name: "payments"}, true},
+		{Need{Permission: Write, Space: Messages, Name: "payments2"}, false},
+		{Need{Permission: Operate}, false},
+		{Need{Permission: Administer}, false},
 	} {
 		require.Equal(t, x.may, r.May(user(bill), x.need), "%v", x.need)
 		require.True(t, r.May(user(anna), x.need), "%v", x.need)
@@ -97,7 +99,7 @@ func TestGrantCoversRangeOnlyIfItCoversEveryKey(t *testing.T) {
 					continue // empty range
 				}
 				g := Grant{Read, Keys, granted, true}
-				n := Need{Right: Read, Space: Keys, Name: from, Range: true, End: end}
+				n := Need{Permission: Read, Space: Keys, Name: from, Range: true, End: end}
 				require.Equal(t, covered(g, n), g.covers(n), "%+v %+v", g, n)
 			}
 		}
@@ -145,8 +147,8 @@ func TestChangesToRulesAreValidated(t *testing.T) {
 		"an unknown role":                        {[]Change{{Verb: RemoveRole, Role: Role{Name: "nobody"}}}, Unknown},
 		"an unknown user":                        {[]Change{{Verb: RemoveUser, User: User{Name: "c"}}}, Unknown},
 		"an empty name":                          {[]Change{{Verb: SetRole}}, Invalid},
-		"an empty key":                           {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Right: Read, Space: Keys}}}}}, Invalid},
-		"permission without a namespace":         {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Right: Read, Beginning: true}}}}}, Invalid},
+		"an empty key":                           {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Permission: Read, Space: Keys}}}}}, Invalid},
+		"permission without a namespace":         {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Permission: Read, Beginning: true}}}}}, Invalid},
 		"too many changes":                       {make([]Change, MaxParts+1), Invalid},
 		"token TTL above the limit":              {[]Change{{Verb: AddToken, Token: Token{hash('c'), anna, MaxTTL + 1}}}, Invalid},
 	} {

@@ -7,9 +7,9 @@ import (
 
 // Need is a permission that a request requires, for one name or for a range of names.
 type Need struct {
-	Right Right
-	Space Space
-	Name  string
+	Permission Permission
+	Space      Space
+	Name       string
 	// Range reports that the permission is required for the names in [Name, End). An empty End
 	// means no upper bound.
 	Range bool
@@ -21,9 +21,9 @@ type Need struct {
 // String describes the permission and its resource, for example: the write permission for key "a".
 func (n Need) String() string {
 	if n.Space == 0 {
-		return fmt.Sprintf("the %v permission", n.Right)
+		return fmt.Sprintf("the %v permission", n.Permission)
 	}
-	return fmt.Sprintf("the %v permission for %s", n.Right, n.resource())
+	return fmt.Sprintf("the %v permission for %s", n.Permission, n.resource())
 }
 
 func (n Need) resource() string {
@@ -70,16 +70,16 @@ func (r *Rules) May(u *User, n Need) bool {
 
 func (g *Grant) covers(n Need) bool {
 	switch {
-	case g.Right == Administer:
+	case g.Permission == Administer:
 		return true
-	case n.Right == Monitor:
-		return g.Right == Monitor || g.Right == Operate
-	case g.Right == Monitor:
+	case n.Permission == Monitor:
+		return g.Permission == Monitor || g.Permission == Operate
+	case g.Permission == Monitor:
 		return false
-	case g.Right == Operate:
+	case g.Permission == Operate:
 		// Operators must be able to read messages in order to resolve them.
-		return n.Right == Operate || n.Operators || (n.Right == Read && n.Space == Messages)
-	case g.Right < n.Right || g.Space != n.Space:
+		return n.Permission == Operate || n.Operators || (n.Permission == Read && n.Space == Messages)
+	case g.Permission < n.Permission || g.Space != n.Space:
 		return false
 	case n.Range:
 		return g.Beginning && strings.HasPrefix(n.Name, g.Name) && withinPrefix(n.End, g.Name)

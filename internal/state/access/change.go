@@ -173,5 +173,5 @@ func checkItemLimit(n int, about string) (Reason, string) {
 
 // hasAdministrator reports whether at least one user has the Administer permission.
 func (r *Rules) hasAdministrator() bool {
-	return slices.ContainsFunc(r.Users, func(u User) bool { return r.May(&u, Need{Right: Administer}) })
+	return slices.ContainsFunc(r.Users, func(u User) bool { return r.May(&u, Need{Permission: Administer}) })
 }

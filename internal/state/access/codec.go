@@ -77,11 +77,11 @@ func decodeRole(in *canon.Reader) Role {
 }
 
 func (g *Grant) append(b []byte) []byte {
-	return canon.AppendBool(canon.AppendBytes(append(b, byte(g.Right), byte(g.Space)), g.Name), g.Beginning)
+	return canon.AppendBool(canon.AppendBytes(append(b, byte(g.Permission), byte(g.Space)), g.Name), g.Beginning)
 }
 
 func decodeGrant(in *canon.Reader) Grant {
-	return Grant{Right(in.Byte()), Space(in.Byte()), string(in.Bytes(MaxGranted)), in.Bool()}
+	return Grant{Permission(in.Byte()), Space(in.Byte()), string(in.Bytes(MaxGranted)), in.Bool()}
 }
 
 func (u *User) append(b []byte) []byte {

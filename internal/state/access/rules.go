@@ -8,26 +8,26 @@ import (
 	"sort"
 )
 
-// Right is a permission.
-type Right uint8
+// Permission is a permission.
+type Permission uint8
 
 // The permissions. Their values are part of the log and snapshot formats.
 const (
 	// Read allows reading keys and inbox records.
-	Read Right = 1
+	Read Permission = 1
 	// Write allows writing keys and processing messages. It includes Read.
-	Write Right = 2
+	Write Permission = 2
 	// Operate allows taking snapshots, setting consumer retention, and resolving and redriving
 	// messages. It includes Monitor.
-	Operate Right = 3
+	Operate Permission = 3
 	// Administer allows managing members, settings and users. It includes all other permissions.
-	Administer Right = 4
+	Administer Permission = 4
 	// Monitor is read-only access to metrics, status, clients and settings.
-	Monitor Right = 5
+	Monitor Permission = 5
 )
 
 // String returns the name of the permission as it is written on the command line.
-func (r Right) String() string {
+func (r Permission) String() string {
 	return [...]string{"nothing", "read", "write", "operate", "administer", "monitor"}[min(r, Monitor+1)%(Monitor+1)]
 }
 
@@ -42,8 +42,8 @@ const (
 
 // Grant gives a permission to a role.
 type Grant struct {
-	Right Right
-	Space Space
+	Permission Permission
+	Space      Space
 	// Name is a key or a consumer name. If the Beginning field is true, Name is a prefix.
 	Name      string
 	Beginning bool
@@ -51,7 +51,7 @@ type Grant struct {
 
 // String formats the grant like the kvclient flag that creates it, such as "write=orders/*".
 func (g Grant) String() string {
-	text := g.Right.String()
+	text := g.Permission.String()
 	if g.Space == 0 {
 		return text
 	}

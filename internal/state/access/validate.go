@@ -38,16 +38,16 @@ func (r *Role) check() error {
 // empty prefix, which matches everything.
 func (g *Grant) check() error {
 	switch {
-	case g.Right < Read || g.Right > Monitor:
+	case g.Permission < Read || g.Permission > Monitor:
 		return fmt.Errorf("unknown permission")
-	case g.Right >= Operate && (g.Space != 0 || g.Name != "" || g.Beginning):
-		return fmt.Errorf("the %v permission is cluster-wide and cannot be limited to keys or consumers", g.Right)
-	case g.Right < Operate && g.Space != Keys && g.Space != Messages:
-		return fmt.Errorf("the %v permission must specify keys or messages", g.Right)
-	case g.Right < Operate && g.Name == "" && !g.Beginning:
-		return fmt.Errorf("the %v permission has an empty name; use an empty prefix to match everything", g.Right)
+	case g.Permission >= Operate && (g.Space != 0 || g.Name != "" || g.Beginning):
+		return fmt.Errorf("the %v permission is cluster-wide and cannot be limited to keys or consumers", g.Permission)
+	case g.Permission < Operate && g.Space != Keys && g.Space != Messages:
+		return fmt.Errorf("the %v permission must specify keys or messages", g.Permission)
+	case g.Permission < Operate && g.Name == "" && !g.Beginning:
+		return fmt.Errorf("the %v permission has an empty name; use an empty prefix to match everything", g.Permission)
 	case len(g.Name) > MaxGranted:
-		return fmt.Errorf("a name of %d bytes in the %v permission exceeds the limit of %d", len(g.Name), g.Right, MaxGranted)
+		return fmt.Errorf("a name of %d bytes in the %v permission exceeds the limit of %d", len(g.Name), g.Permission, MaxGranted)
 	}
 	return nil
 }

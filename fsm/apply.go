@@ -309,7 +309,7 @@ func (a *applier) decideUnknownClient(opened registry.Decision, group *Group, re
 	if stored, ok := a.state.clients.Stored(group.Client, group.Verifier, request.Seq, fingerprint); ok {
 		return stored
 	}
-	return a.state.clients.Verdict(a.at, opened, group.Client, request.Seq, request.Progress.First)
+	return a.state.clients.OutcomeOf(a.at, opened, group.Client, request.Seq, request.Progress.First)
 }
 
 // request passes a request to the registry, which evaluates its command only if the request is new.

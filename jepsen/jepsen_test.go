@@ -53,7 +53,7 @@ func TestScenarios(t *testing.T) {
 				verdicts = run(t, s, binary, seed, &machine)
 			}
 			if history.Worst(verdicts) != history.Pass {
-				t.Fatalf("%+v", slices.DeleteFunc(verdicts, func(v history.Verdict) bool { return v.Result == history.Pass }))
+				t.Fatalf("%+v", slices.DeleteFunc(verdicts, func(v history.CheckerReport) bool { return v.Result == history.Pass }))
 			}
 		})
 	}
@@ -75,7 +75,7 @@ func compile(t *testing.T, s *scenario.Scenario) string {
 }
 
 // run runs a scenario once while it holds the lock, and logs the verdicts of the checkers.
-func run(t *testing.T, s *scenario.Scenario, binary string, seed uint64, lock sync.Locker) []history.Verdict {
+func run(t *testing.T, s *scenario.Scenario, binary string, seed uint64, lock sync.Locker) []history.CheckerReport {
 	t.Helper()
 	lock.Lock()
 	defer lock.Unlock()

@@ -113,7 +113,7 @@ func (r *Registry) dropTombstone(id uint64) {
 // Restore replaces all clients of a predecessor cluster with tombstones that keep the clients'
 // stored responses. The predecessor is the cluster whose backup this one was restored from.
 //
-// Existing tombstones are also marked with ReasonRestored, so that [Tombstone.Verdict] never
+// Existing tombstones are also marked with ReasonRestored, so that [Tombstone.RecordedOutcome] never
 // reports NotApplied for them. A recovered log can end with entries that were never committed. If
 // one of those expired a client, the predecessor may have kept that client and applied more of its
 // requests. New clients get IDs above lastID, which must be at least [Registry.LastID].

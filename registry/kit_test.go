@@ -57,7 +57,7 @@ func (c *fakeCommand) checkSettled(t require.TestingT) {
 func request(r *Registry, at LogPosition, lim Limits, id uint64, v Verifier, seq uint64, p Progress, cmd Command) Decision {
 	s, gone := r.Open(id, v)
 	if s == nil {
-		return r.Verdict(at, gone, id, seq, p.First)
+		return r.OutcomeOf(at, gone, id, seq, p.First)
 	}
 	defer s.End()
 	return s.Request(at, lim, seq, p, cmd)
@@ -67,7 +67,7 @@ func request(r *Registry, at LogPosition, lim Limits, id uint64, v Verifier, seq
 func cancel(r *Registry, at LogPosition, id uint64, v Verifier, seq uint64, p Progress, f Fingerprint) Decision {
 	s, gone := r.Open(id, v)
 	if s == nil {
-		return r.Verdict(at, gone, id, seq, p.First)
+		return r.OutcomeOf(at, gone, id, seq, p.First)
 	}
 	defer s.End()
 	return s.Cancel(at, seq, p, f)

@@ -35,10 +35,10 @@ func (r *Registry) open(client *Client) *OpenClient {
 	return &OpenClient{registry: r, saved: client, current: *client}
 }
 
-// Verdict returns the decision for one request after [Registry.Open] has failed with the given
+// OutcomeOf returns the decision for one request after [Registry.Open] has failed with the given
 // rejection. For an expired client, it takes the outcome from the tombstone. The argument named
 // first is the first outstanding sequence number that the request carries.
-func (r *Registry) Verdict(at LogPosition, rejection Decision, id, seq, first uint64) Decision {
+func (r *Registry) OutcomeOf(at LogPosition, rejection Decision, id, seq, first uint64) Decision {
 	if !validRequest(seq, first) {
 		return refused(Invalid)
 	}
@@ -50,7 +50,7 @@ func (r *Registry) Verdict(at LogPosition, rejection Decision, id, seq, first ui
 	if !hasTombstone || rejection.Code != Expired {
 		return decision
 	}
-	decision.Outcome = tombstone.Verdict(seq)
+	decision.Outcome = tombstone.RecordedOutcome(seq)
 
 	// A restore ends clients that were still registered. One that resends a request which it has
 	// acknowledged has restarted from an outdated journal, its own record of requests on disk. It

@@ -140,13 +140,13 @@ func (o *oracle) openClient(at LogPosition, id uint64, v Verifier, seq uint64, p
 	case c.reg.Verifier != v:
 		return nil, Decision{Code: WrongSecret, Outcome: Refused}
 	case c.life == tombstoned:
-		return nil, Decision{Code: Expired, Outcome: c.verdict(seq)}
+		return nil, Decision{Code: Expired, Outcome: c.recordedOutcome(seq)}
 	}
 	c.progress(at, p)
 	return c, Decision{}
 }
 
-func (c *oracleClient) verdict(seq uint64) Outcome {
+func (c *oracleClient) recordedOutcome(seq uint64) Outcome {
 	if seq < c.first {
 		return Unknown
 	}

@@ -277,7 +277,7 @@ func (s *script) state() string {
 	s.r.tombstones.Scan(func(d *Tombstone) bool {
 		var applied []uint64
 		for i := range uint64(len(d.Applied)) * 8 {
-			if d.Verdict(d.First+i) == Applied {
+			if d.RecordedOutcome(d.First+i) == Applied {
 				applied = append(applied, d.First+i)
 			}
 		}

@@ -51,8 +51,8 @@ func (m *Main) runRecover(args []string) error {
 		return err
 	}
 	m.describe(s)
-	if s.Verdict != nil {
-		_, _ = fmt.Fprintf(m.Stderr, "warning: prefer any other surviving node, because this one was excluded from its cluster: %v\n", s.Verdict)
+	if s.Exclusion != nil {
+		_, _ = fmt.Fprintf(m.Stderr, "warning: prefer any other surviving node, because this one was excluded from its cluster: %v\n", s.Exclusion)
 	}
 	m.warnOfSplit(s)
 	switch {

@@ -270,7 +270,7 @@ func (m *machine) verifyDigestReports(results []fsm.Result) {
 			continue
 		}
 		if own, known := m.digests.at(c.Index); known && own != c.Sum {
-			m.fatal(NewVerdict(Diverged, "state digest at entry %d is %016x, but a majority of the voters has %016x: "+
+			m.fatal(NewExclusion(Diverged, "state digest at entry %d is %016x, but a majority of the voters has %016x: "+
 				"memory or disk is corrupt; replace the node under a new id", c.Index, own, c.Sum))
 		}
 	}

@@ -19,9 +19,9 @@ type Stored struct {
 	// Index and Term identify the last entry.
 	Index, Term uint64
 	Members     []raft.Server
-	// Verdict is set if the node must stay out of its cluster. Its state may still be the best
+	// Exclusion is set if the node must stay out of its cluster. Its state may still be the best
 	// surviving copy.
-	Verdict error
+	Exclusion error
 }
 
 // ReadStored rebuilds the state from a node's snapshot and log, without contacting other nodes or
@@ -30,8 +30,8 @@ func ReadStored(s Stores) (*Stored, error) {
 	var fatalErr error
 	out := &Stored{}
 	m := newMachine(slog.New(slog.DiscardHandler), func(uint64) error { return nil }, func(err error) {
-		if _, ok := errors.AsType[*Verdict](err); ok {
-			out.Verdict = err
+		if _, ok := errors.AsType[*Exclusion](err); ok {
+			out.Exclusion = err
 		} else {
 			fatalErr = errors.Join(fatalErr, err)
 		}

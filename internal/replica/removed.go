@@ -37,7 +37,7 @@ func (r *Replica) watchMembership(ctx context.Context) {
 			missing = 0
 		}
 		if missing == removedChecks {
-			r.config.Fatal(NewVerdict(Removed, "node %s was removed from the cluster; "+
+			r.config.Fatal(NewExclusion(Removed, "node %s was removed from the cluster; "+
 				"to rejoin, it needs a new id and a new data directory (kvnode --join)", r.config.ID))
 		}
 	})

@@ -27,8 +27,8 @@ const (
 // Accidents runs the checkers of an accidents round. A busy machine must not cause a violation, so
 // none of them relies on elapsed time alone. They count cluster time, snapshots, or the seconds in
 // which other requests were served promptly.
-func Accidents(ops []history.Operation, events []history.Event, excused []string) []history.Verdict {
-	return []history.Verdict{
+func Accidents(ops []history.Operation, events []history.Event, excused []string) []history.CheckerReport {
+	return []history.CheckerReport{
 		DeadHolders(ops), ForcedReleases(ops), Administration(ops, events), QuietTenant(ops, events, excused),
 		Explanations(ops, events), Footprints(events),
 	}

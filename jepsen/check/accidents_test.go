@@ -59,7 +59,7 @@ func warns(name string) func([]history.Health) {
 	return func(nodes []history.Health) { nodes[0].Warnings = []string{name} }
 }
 
-func requireResult(t *testing.T, want history.Result, v history.Verdict, why string) {
+func requireResult(t *testing.T, want history.Result, v history.CheckerReport, why string) {
 	t.Helper()
 	require.Equal(t, want, v.Result, "%s: %v", why, v)
 }
@@ -89,7 +89,7 @@ func TestDeadHoldersCountsClusterTime(t *testing.T) {
 }
 
 func TestForcedReleasesBoundsTheOverlap(t *testing.T) {
-	verdict := func(release history.Outcome, liveUntil int, others []history.Operation) history.Verdict {
+	verdict := func(release history.Outcome, liveUntil int, others []history.Operation) history.CheckerReport {
 		tenure := func(token uint64, granted, live int) history.Operation {
 			return history.Operation{Kind: history.Tenure, Key: "lock", Outcome: history.Applied, End: at(granted),
 				Lock: &history.LockRecord{Token: token, TTL: 5 * time.Second, LiveUntil: at(live)}}
@@ -114,7 +114,7 @@ func TestAdministrationNeedsOnlyAQuorum(t *testing.T) {
 }
 
 func TestQuietTenantIsComparedWithOthers(t *testing.T) {
-	verdict := func(others []history.Operation, fault string, healed int) history.Verdict {
+	verdict := func(others []history.Operation, fault string, healed int) history.CheckerReport {
 		events := []history.Event{{At: at(10), Type: history.FaultInjected, Fault: fault},
 			{At: at(healed), Type: history.FaultHealed, Fault: fault}}
 		return check.QuietTenant(append(everySecond(history.Probe, "INBOX_FULL", 10, 50), others...), events, []string{"quota"})
@@ -131,7 +131,7 @@ func TestQuietTenantIsComparedWithOthers(t *testing.T) {
 }
 
 func TestExplanationsMustMatchTheOutage(t *testing.T) {
-	verdict := func(code string, change func([]history.Health)) history.Verdict {
+	verdict := func(code string, change func([]history.Health)) history.CheckerReport {
 		return check.Explanations(everySecond(history.Probe, code, 10, 50), surveyed(30, 50, change))
 	}
 	requireResult(t, history.Pass, verdict("KEY_SPACE_FULL", warns("key_space_bytes")), "the quota is named")
@@ -149,7 +149,7 @@ func TestExplanationsMustMatchTheOutage(t *testing.T) {
 
 func TestFootprintsFollowTheCapacityFormulas(t *testing.T) {
 	// The node starts above every formula, and ends with the given footprint.
-	verdict := func(last history.Footprint, seconds, snapshotEvery int) history.Verdict {
+	verdict := func(last history.Footprint, seconds, snapshotEvery int) history.CheckerReport {
 		var events []history.Event
 		for s := 0; s <= seconds; s++ {
 			p := history.Footprint{Memory: 1e10, Disk: 1e10, Archive: 1e10}

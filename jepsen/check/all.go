@@ -33,11 +33,11 @@ type Basis struct {
 // All runs every checker that applies to the history. A checker runs even if the history has writes
 // for it to check but no reads. Its verdict is then undecided, because only a read could reveal an
 // error.
-func All(ops []history.Operation, events []history.Event, b Basis) []history.Verdict {
+func All(ops []history.Operation, events []history.Event, b Basis) []history.CheckerReport {
 	// A restore to an earlier point loses acknowledged writes, and their log indexes are used
 	// again.
 	kept := withoutLost(ops, events)
-	verdicts := []history.Verdict{Indices(kept), Replicas(events), Restores(events), Local(kept, events)}
+	verdicts := []history.CheckerReport{Indices(kept), Replicas(events), Restores(events), Local(kept, events)}
 	if slices.ContainsFunc(ops, func(op history.Operation) bool { return op.Sequence > 0 }) {
 		verdicts = append(verdicts, Answers(ops))
 	}
@@ -47,16 +47,16 @@ func All(ops []history.Operation, events []history.Event, b Basis) []history.Ver
 	}
 	for _, c := range []struct {
 		kinds []history.Kind
-		check func([]history.Operation) history.Verdict
+		check func([]history.Operation) history.CheckerReport
 	}{
 		{[]history.Kind{history.Append, history.List}, Append},
 		{[]history.Kind{history.Increment, history.Count}, Counter},
 		{[]history.Kind{history.Transfer, history.Balances}, Transfers},
 		{[]history.Kind{history.Scan}, Set}, // If there is no scan, puts are checked as register writes.
 		{[]history.Kind{history.Grant}, Fences},
-		{[]history.Kind{history.Deliver}, func(ops []history.Operation) history.Verdict { return Redeliveries(ops, events) }},
-		{registerKinds, func(ops []history.Operation) history.Verdict { return Register(ops, registerTimeout) }},
-		{paymentKinds, func(ops []history.Operation) history.Verdict { return Payments(ops, events) }},
+		{[]history.Kind{history.Deliver}, func(ops []history.Operation) history.CheckerReport { return Redeliveries(ops, events) }},
+		{registerKinds, func(ops []history.Operation) history.CheckerReport { return Register(ops, registerTimeout) }},
+		{paymentKinds, func(ops []history.Operation) history.CheckerReport { return Payments(ops, events) }},
 	} {
 		if slices.ContainsFunc(c.kinds, func(k history.Kind) bool { return present[k] }) {
 			verdicts = append(verdicts, c.check(ops))
@@ -108,7 +108,7 @@ func isBackground(op history.Operation) bool {
 
 // Processes reports a violation for each of the given process failures. These are failures that no
 // client operation reveals.
-func Processes(troubles []string) history.Verdict {
+func Processes(troubles []string) history.CheckerReport {
 	f := &findings{checker: "processes"}
 	for _, t := range troubles {
 		f.add(ProcessFailure, "", nil, "%s", t)

@@ -12,7 +12,7 @@ import (
 // The check is as exact as a linearizability search, but runs in linear time. The longest list that
 // was read defines the order, so an append with an unknown outcome is either in that list or
 // ignored. If a key has appends but no final read, the verdict is undecided.
-func Append(ops []history.Operation) history.Verdict {
+func Append(ops []history.Operation) history.CheckerReport {
 	f := &findings{checker: "append"}
 	keys, groups := byKey(merged(ops, history.Append, history.List))
 	appends, reads := 0, 0

@@ -39,7 +39,7 @@ func failed(op *history.Operation) { op.Outcome, op.Number = history.Failed, 0 }
 func serializable(op *history.Operation) { op.Consistency = "serializable" }
 
 // kinds returns the distinct kinds of violations in a verdict, sorted.
-func kinds(v history.Verdict) (all []string) {
+func kinds(v history.CheckerReport) (all []string) {
 	for _, violation := range v.Violations {
 		all = append(all, violation.Kind)
 	}
@@ -56,7 +56,7 @@ type historyCase struct {
 	result history.Result
 }
 
-func runCases(t *testing.T, cases []historyCase, check func([]history.Operation) history.Verdict) {
+func runCases(t *testing.T, cases []historyCase, check func([]history.Operation) history.CheckerReport) {
 	t.Helper()
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

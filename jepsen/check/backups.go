@@ -22,7 +22,7 @@ func withoutLost(ops []history.Operation, events []history.Event) []history.Oper
 
 // Backups checks the restores and listings of a continuous backup. It trusts only what clients saw
 // and the ledger of the original cluster, which also settles the writes with unknown outcomes.
-func Backups(ops []history.Operation, events []history.Event) history.Verdict {
+func Backups(ops []history.Operation, events []history.Event) history.CheckerReport {
 	c := &backupChecker{findings: findings{checker: "backups"}, unaudited: merged(ops, history.Post)}
 	for _, e := range events {
 		switch e.Type {

@@ -58,7 +58,7 @@ func (r *backupRun) events() []history.Event {
 	}
 }
 
-func requireBackupViolation(t *testing.T, v history.Verdict, kind string) {
+func requireBackupViolation(t *testing.T, v history.CheckerReport, kind string) {
 	t.Helper()
 	if kind == "" {
 		require.Equal(t, history.Pass, v.Result, "%+v", v)

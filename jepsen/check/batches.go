@@ -24,7 +24,7 @@ type batchEffect struct {
 
 // Batches checks the batch workload against its ledger. Every message must have taken effect
 // exactly once and in its entity's order, and every response must agree with that effect.
-func Batches(ops []history.Operation, expect Expect) history.Verdict {
+func Batches(ops []history.Operation, expect Expect) history.CheckerReport {
 	f := &findings{checker: "batches"}
 	ledger := ledgerOf(ops, history.BatchLedger)
 	if ledger == nil {

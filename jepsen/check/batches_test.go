@@ -25,7 +25,7 @@ func newBatchRun() *batchRun {
 	}
 }
 
-func (r *batchRun) check(expect check.Expect) history.Verdict {
+func (r *batchRun) check(expect check.Expect) history.CheckerReport {
 	return check.Batches([]history.Operation{
 		{ID: 1, Kind: history.ProcessBatch, Deliveries: r.first},
 		{ID: 2, Kind: history.ProcessBatch, Deliveries: r.second},

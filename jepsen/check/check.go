@@ -153,8 +153,8 @@ func (f *findings) undecided(format string, args ...any) {
 }
 
 // verdict returns the checker's verdict. The format and args describe what was checked.
-func (f *findings) verdict(format string, args ...any) history.Verdict {
-	v := history.Verdict{Checker: f.checker, Result: history.Pass, Text: fmt.Sprintf(format, args...), Violations: f.violations}
+func (f *findings) verdict(format string, args ...any) history.CheckerReport {
+	v := history.CheckerReport{Checker: f.checker, Result: history.Pass, Text: fmt.Sprintf(format, args...), Violations: f.violations}
 	if len(f.undecidedReasons) > 0 {
 		v.Result = history.Undecided
 		v.Text += "; inconclusive: " + strings.Join(f.undecidedReasons[:min(len(f.undecidedReasons), maxReasons)], "; ")

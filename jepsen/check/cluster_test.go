@@ -143,7 +143,7 @@ func TestVacuousRunCheckerReportsMissingActivity(t *testing.T) {
 	before := []history.Operation{put(1, "a", 10*second, 12*second)}
 	unconfirmed := append(eventsWithFault()[:3:3], eventsWithFault()[4:]...)
 	unhealed := append(eventsWithFault()[:6:6], history.Event{At: 30 * second, Type: history.Note})
-	for text, v := range map[string]history.Verdict{
+	for text, v := range map[string]history.CheckerReport{
 		"1 applied put, expected at least 2":           check.Vacuous(ops, nil, check.Expect{Applied: map[history.Kind]int{history.Put: 2}}),
 		"0 applied transfer, expected at least 1":      check.Vacuous([]history.Operation{denied(1, 1, 1, "a>b:7")}, nil, check.Expect{Applied: map[history.Kind]int{history.Transfer: 1}}),
 		"1 leader changes, expected at least 2":        check.Vacuous(ops, eventsWithFault(), check.Expect{LeaderChanges: 2}),

@@ -15,7 +15,7 @@ import (
 //   - If no increment returned a certain value, an increment whose response is unknown explains it.
 //
 // If a key has increments but no final read, the verdict is undecided.
-func Counter(ops []history.Operation) history.Verdict {
+func Counter(ops []history.Operation) history.CheckerReport {
 	f := &findings{checker: "counter"}
 	keys, groups := byKey(merged(ops, history.Increment, history.Count))
 	increments, reads := 0, 0

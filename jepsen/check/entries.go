@@ -28,7 +28,7 @@ type entryChecker struct {
 
 // Entries checks the entries workload. A reader that resumes by key must read each surviving entry
 // exactly once and in commit order, and each response must agree with the entries.
-func Entries(ops []history.Operation, events []history.Event, expect Expect) history.Verdict {
+func Entries(ops []history.Operation, events []history.Event, expect Expect) history.CheckerReport {
 	c := &entryChecker{findings: findings{checker: "entries"}, attempts: map[uint64][]*history.Operation{},
 		committed: map[uint64]bool{}, kept: map[entryID]history.Entry{}, read: map[entryID]history.Entry{}}
 	kept, left := ledgerOf(ops, history.KeptEntries), ledgerOf(ops, history.ExportedEntries)

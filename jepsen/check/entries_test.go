@@ -46,7 +46,7 @@ func (r *entriesRun) commit(b history.Booking) {
 	r.bookings = append(r.bookings, history.Operation{Kind: history.Book, Booking: &b, Outcome: history.Applied, Start: 1, End: 2})
 }
 
-func (r *entriesRun) check() history.Verdict {
+func (r *entriesRun) check() history.CheckerReport {
 	return Entries(append(r.bookings, r.reader, r.exporter, r.kept, r.left), nil, r.expect)
 }
 

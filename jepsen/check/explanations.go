@@ -26,7 +26,7 @@ var causes = map[string][]string{
 
 // Explanations checks that health or status shows the cause whenever the quiet tenant's writes fail
 // for LongOutage.
-func Explanations(ops []history.Operation, events []history.Event) history.Verdict {
+func Explanations(ops []history.Operation, events []history.Event) history.CheckerReport {
 	f := &findings{checker: "explanations"}
 	all, _ := streaks(ofKind(ops, history.Probe))
 	outages := 0

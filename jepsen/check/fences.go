@@ -9,7 +9,7 @@ import (
 
 // Fences checks that fencing tokens are unique and never decrease. If grant A was acknowledged
 // before grant B was requested, B's token must not be lower than A's.
-func Fences(ops []history.Operation) history.Verdict {
+func Fences(ops []history.Operation) history.CheckerReport {
 	f := &findings{checker: "fencing tokens"}
 	var grants []*history.Operation
 	for i := range ops {

@@ -22,7 +22,7 @@ const (
 
 // Footprints checks that each node's memory and disk use return to the formulas in
 // docs/operations/capacity.md. The verdict is undecided while a node may still be reclaiming space.
-func Footprints(events []history.Event) history.Verdict {
+func Footprints(events []history.Event) history.CheckerReport {
 	f := &findings{checker: "footprints"}
 	byNode := map[string][]history.Event{}
 	for _, e := range events {

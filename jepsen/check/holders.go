@@ -18,7 +18,7 @@ const (
 // DeadHolders checks that the lock of a dead holder is freed near its TTL, in cluster time. It
 // allows a second TTL, because a renewal that was in flight when the holder died may arrive that
 // late.
-func DeadHolders(ops []history.Operation) history.Verdict {
+func DeadHolders(ops []history.Operation) history.CheckerReport {
 	f := &findings{checker: "dead holders"}
 	freed, longest := 0, time.Duration(0)
 	for _, op := range ofKind(ops, history.Orphan) {
@@ -35,7 +35,7 @@ func DeadHolders(ops []history.Operation) history.Verdict {
 
 // ForcedReleases checks that a holder stops soon after an operator has released its lock, and that
 // holders overlap in no other case.
-func ForcedReleases(ops []history.Operation) history.Verdict {
+func ForcedReleases(ops []history.Operation) history.CheckerReport {
 	f := &findings{checker: "forced releases"}
 	tenures, releases := ofKind(ops, history.Tenure), ofKind(ops, history.Release)
 	checked := 0

@@ -11,7 +11,7 @@ import (
 // every write that was acknowledged before it began. A linearizable read must have an index at
 // least as high as every write that was acknowledged before the read began. Responses without an
 // index are ignored.
-func Indices(ops []history.Operation) history.Verdict {
+func Indices(ops []history.Operation) history.CheckerReport {
 	f := &findings{checker: "indices"}
 	var byStart, writesByEnd []*history.Operation
 	reads := 0

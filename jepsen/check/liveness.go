@@ -34,7 +34,7 @@ const minTriesPerKind = 5
 
 // Liveness checks that the cluster is available in each window. If no operation was tried in a
 // window, the verdict is undecided.
-func Liveness(ops []history.Operation, windows []Window) history.Verdict {
+func Liveness(ops []history.Operation, windows []Window) history.CheckerReport {
 	f := &findings{checker: "liveness"}
 	if len(windows) == 0 {
 		f.undecided("no time window to check")

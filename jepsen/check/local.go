@@ -10,7 +10,7 @@ import (
 // Local checks that a node's state never goes backward during the lifetime of one process. A local
 // read may be stale, but must not be older than any response that the same node sent before the
 // read began.
-func Local(ops []history.Operation, events []history.Event) history.Verdict {
+func Local(ops []history.Operation, events []history.Event) history.CheckerReport {
 	f := &findings{checker: "local reads"}
 	byNode := map[string][]*history.Operation{}
 	reads := 0

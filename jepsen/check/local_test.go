@@ -45,7 +45,7 @@ func TestLocalReadCheckerDetectsNodeStateGoingBackward(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runCases(t, c.cases, func(ops []history.Operation) history.Verdict { return check.Local(ops, c.events) })
+			runCases(t, c.cases, func(ops []history.Operation) history.CheckerReport { return check.Local(ops, c.events) })
 		})
 	}
 }

@@ -34,7 +34,7 @@ const (
 
 // Locks checks the lock workload. Each holder of the lock reads a counter, and then updates it with
 // a write that the lock guards.
-func Locks(ops []history.Operation, events []history.Event, expect Expect) history.Verdict {
+func Locks(ops []history.Operation, events []history.Event, expect Expect) history.CheckerReport {
 	f := &findings{checker: "locks"}
 	ledger := ledgerOf(ops, history.LockLedger)
 	if ledger == nil {

@@ -35,7 +35,7 @@ func newLockRun() *lockRun {
 	}
 }
 
-func (r *lockRun) verdict() history.Verdict {
+func (r *lockRun) verdict() history.CheckerReport {
 	return check.Locks(append(append(r.holds, r.writes...), r.ledger), r.events, check.Expect{LateWrites: 1})
 }
 

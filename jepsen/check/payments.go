@@ -26,7 +26,7 @@ type payment struct {
 // Payments checks that each payment was charged exactly once and is recorded as completed, and that
 // no consumer acted on a payment without holding it. The verdict is undecided unless the run had a
 // duplicate message, a takeover and an uncertain payment.
-func Payments(ops []history.Operation, events []history.Event) history.Verdict {
+func Payments(ops []history.Operation, events []history.Event) history.CheckerReport {
 	f := &findings{checker: "payments"}
 	all := map[string]*payment{}
 	paymentFor := func(key string) *payment {

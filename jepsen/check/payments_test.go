@@ -46,13 +46,13 @@ func TestPaymentsCheckerDetectsViolations(t *testing.T) {
 		{name: "completed with a stale token", kinds: []string{check.StaleWorkerAccepted}, ops: []history.Operation{granted(1, 7), granted(2, 8), paymentOp(3, history.Complete, "processed", 7), settled("completed", 1)}},
 		{name: "abandoned with a stale token", kinds: []string{check.StaleWorkerAccepted}, ops: []history.Operation{granted(1, 7), granted(2, 8), paymentOp(3, history.Abandon, "abandoned", 7), settled("completed", 1)}},
 		{name: "not resolved", kinds: []string{check.ReRun}, ops: []history.Operation{paymentOp(3, history.Begin, "uncertain", 7), with(resolved, failed), granted(5, 9), settled("completed", 1)}},
-	}, func(ops []history.Operation) history.Verdict {
+	}, func(ops []history.Operation) history.CheckerReport {
 		return check.Payments(append(ops, conclusivePayment()...), nil)
 	})
 	runCases(t, []historyCase{
 		{name: "too little activity", ops: []history.Operation{settled("completed", 0)}, result: history.Undecided},
 		{name: "in the cluster and external", kinds: []string{check.DoubleCharge}, ops: []history.Operation{settled("completed", 1)}},
-	}, func(ops []history.Operation) history.Verdict {
+	}, func(ops []history.Operation) history.CheckerReport {
 		return check.Payments(ops, []history.Event{{Type: history.Charged, Text: "p"}})
 	})
 }

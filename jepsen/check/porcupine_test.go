@@ -101,7 +101,7 @@ func (w *simulator) moveFinalReadLast() {
 // requireAgreesWithSearch checks that a checker agrees with Porcupine's search on many small
 // histories, some of which are invalid.
 func requireAgreesWithSearch(t *testing.T, histories int, run func(*simulator, int, int) []history.Operation,
-	checker func([]history.Operation) history.Verdict, step func(string, history.Operation) (bool, string)) {
+	checker func([]history.Operation) history.CheckerReport, step func(string, history.Operation) (bool, string)) {
 	t.Helper()
 	count := map[bool]int{}
 	for seed := range uint64(slow.Cases(t, histories)) {

@@ -21,7 +21,7 @@ const (
 )
 
 // Administration checks that an administrator's commands work whenever a quorum of the nodes is up.
-func Administration(ops []history.Operation, events []history.Event) history.Verdict {
+func Administration(ops []history.Operation, events []history.Event) history.CheckerReport {
 	f := &findings{checker: "administration"}
 	all, succeeded := streaks(ofKind(ops, history.Administer))
 	longest := 0
@@ -52,7 +52,7 @@ func countQuorums(surveys [][]history.Health) (n int) {
 
 // QuietTenant checks that a tenant with little traffic makes progress whenever others do. The
 // excused argument names the faults that are meant to stop that tenant, such as a lowered quota.
-func QuietTenant(ops []history.Operation, events []history.Event, excused []string) history.Verdict {
+func QuietTenant(ops []history.Operation, events []history.Event, excused []string) history.CheckerReport {
 	f := &findings{checker: "quiet tenant"}
 	all, succeeded := streaks(ofKind(ops, history.Probe))
 	excuses := excusedPeriods(events, excused)

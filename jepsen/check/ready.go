@@ -4,7 +4,7 @@ import "github.com/kvonce/kvonce/jepsen/history"
 
 // Ready checks that when a node reports ready, it has applied every write that was acknowledged
 // before its process started. Later writes may not have reached the node yet.
-func Ready(ops []history.Operation, events []history.Event) history.Verdict {
+func Ready(ops []history.Operation, events []history.Event) history.CheckerReport {
 	f := &findings{checker: "ready"}
 	for _, e := range events {
 		if e.Type != history.Ready {

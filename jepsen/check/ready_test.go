@@ -21,5 +21,5 @@ func TestReadyNodeMustHaveAllWritesAcknowledgedBeforeItStarted(t *testing.T) {
 		{name: "never acknowledged", ops: []history.Operation{unacknowledged}},
 		{name: "behind", kinds: early, ops: []history.Operation{write(8, 20)}},
 		{name: "acknowledged out of order", kinds: early, ops: []history.Operation{write(8, 20), write(6, 30)}},
-	}, func(ops []history.Operation) history.Verdict { return check.Ready(ops, events) })
+	}, func(ops []history.Operation) history.CheckerReport { return check.Ready(ops, events) })
 }

@@ -16,7 +16,7 @@ const minDuplicates = 20
 // original result, until the message's retention periods have passed. It also checks that an
 // expired record or result never reappears. The verdict is undecided unless duplicates were
 // delivered after archiving began, a result expired and a key was reused.
-func Redeliveries(ops []history.Operation, events []history.Event) history.Verdict {
+func Redeliveries(ops []history.Operation, events []history.Event) history.CheckerReport {
 	f := &findings{checker: "redeliveries"}
 	messages, reused := messagesOf(f, ops), 0
 	for _, name := range slices.Sorted(maps.Keys(messages)) {

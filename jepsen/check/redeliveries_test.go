@@ -83,7 +83,7 @@ func TestRedeliveriesCheckerDetectsViolations(t *testing.T) {
 		{name: "unseen result expired early", kinds: lost, ops: ops{short, noResponse, withoutResult(5)}},
 		{name: "result returned", kinds: resurrected, ops: ops{short, processed(2), withoutResult(13), duplicate(14, 2)}},
 		{name: "record returned", kinds: resurrected, ops: ops{short, processed(2), processed(23), duplicate(24, 2)}},
-	}, func(all []history.Operation) history.Verdict {
+	}, func(all []history.Operation) history.CheckerReport {
 		return check.Redeliveries(append(all, conclusive()...), []history.Event{{Type: history.Archived, At: 1}})
 	})
 }

@@ -22,7 +22,7 @@ var registerKinds = []history.Kind{history.Put, history.Get, history.Delete, his
 // keys together. The verdict is undecided if the search for a key does not finish in time, or if a
 // key was written but has no final read. Keys under a scanned prefix are left to the Set checker.
 // Use VisualizeRegister to inspect a key that failed the check.
-func Register(ops []history.Operation, timeout time.Duration) history.Verdict {
+func Register(ops []history.Operation, timeout time.Duration) history.CheckerReport {
 	f := &findings{checker: "register"}
 	deadline := time.Now().Add(timeout)
 	keys, groups := byKey(unscanned(ops, merged(ops, registerKinds...)))

@@ -32,7 +32,9 @@ func kind(k history.Kind) func(*history.Operation) {
 
 func compareFailed(op *history.Operation) { op.Code = check.CompareFailed }
 
-func registers(ops []history.Operation) history.Verdict { return check.Register(ops, 10*time.Second) }
+func registers(ops []history.Operation) history.CheckerReport {
+	return check.Register(ops, 10*time.Second)
+}
 
 // The Register checker detects each kind of violation of G1, G2 and G5 and reports it under the
 // right name.

@@ -10,7 +10,7 @@ import (
 
 // Replicas checks that nodes at the same log index have the same state digest. The verdict is
 // undecided if no two nodes were sampled at the same index.
-func Replicas(events []history.Event) history.Verdict {
+func Replicas(events []history.Event) history.CheckerReport {
 	f := &findings{checker: "replicas"}
 	type position struct {
 		// A restored cluster reuses the log indexes that follow its backup, so indexes are compared
@@ -48,7 +48,7 @@ func Replicas(events []history.Event) history.Verdict {
 const maxRestores = 20
 
 // Restores checks that no node restores 20 snapshots or more within a minute.
-func Restores(events []history.Event) history.Verdict {
+func Restores(events []history.Event) history.CheckerReport {
 	f := &findings{checker: "restores"}
 	times := map[string][]int64{}
 	var nodes []string

@@ -14,7 +14,7 @@ import (
 // Reads have no request identity and are ignored. A refused attempt does not determine the
 // request's outcome, so it must not be recorded as not_applied. If an applied attempt has an error
 // code, its stored response is gone, so there is nothing to compare.
-func Answers(ops []history.Operation) history.Verdict {
+func Answers(ops []history.Operation) history.CheckerReport {
 	f := &findings{checker: "answers"}
 	first := map[request]*requestState{}
 	attempts, replays := 0, 0

@@ -15,7 +15,7 @@ import (
 // other. A linearizable scan must include every key that was acknowledged before the scan began,
 // and no key that was sent after the scan ended. If a prefix has no final scan, the verdict is
 // undecided.
-func Set(ops []history.Operation) history.Verdict {
+func Set(ops []history.Operation) history.CheckerReport {
 	f := &findings{checker: "set"}
 	all := merged(ops, history.Put, history.Scan)
 	scans := slices.DeleteFunc(slices.Clone(all), func(op *history.Operation) bool { return op.Kind != history.Scan })

@@ -26,7 +26,7 @@ var slack = map[string]int64{history.Memory: 8 << 20, history.DataDisk: 8 << 20,
 
 // Steady checks that each node's memory and disk use are flat after a warm-up. It compares medians,
 // because they are not affected by restarts and compactions.
-func Steady(events []history.Event) history.Verdict {
+func Steady(events []history.Event) history.CheckerReport {
 	f := &findings{checker: "steady usage"}
 	byNode, end := map[string][]history.Event{}, int64(0)
 	for _, e := range events {

@@ -15,7 +15,7 @@ const minSuccessions = 4
 // Succession checks the leader changes of a run in which the leader should change only when its
 // process exits. No leader may be replaced while its process is running, and the median time to
 // elect a new leader must be at most half the heartbeat timeout.
-func Succession(events []history.Event, heartbeat time.Duration) history.Verdict {
+func Succession(events []history.Event, heartbeat time.Duration) history.CheckerReport {
 	f := &findings{checker: "succession"}
 	var took []time.Duration
 	leaders := leadersByTerm(events)

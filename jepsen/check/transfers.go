@@ -20,7 +20,7 @@ import (
 //
 // A comparison may fail only if one of its accounts has changed. The verdict is undecided if there
 // is no final read, or if no transfer ran.
-func Transfers(ops []history.Operation) history.Verdict {
+func Transfers(ops []history.Operation) history.CheckerReport {
 	b := &bank{findings: &findings{checker: "transfers"}, changed: map[string]uint64{}}
 	all := merged(ops, history.Transfer, history.Balances)
 	final := finalRead(all)

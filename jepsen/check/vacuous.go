@@ -62,7 +62,7 @@ const (
 
 // Vacuous checks that the run contains the minimum activity that the expect argument specifies. The
 // verdict is either pass or undecided; this checker never fails a run.
-func Vacuous(ops []history.Operation, events []history.Event, expect Expect) history.Verdict {
+func Vacuous(ops []history.Operation, events []history.Event, expect Expect) history.CheckerReport {
 	f := &findings{checker: "not vacuous"}
 	kinds, replays := countApplied(ops)
 	for _, kind := range slices.Sorted(maps.Keys(expect.Applied)) {

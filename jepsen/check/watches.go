@@ -34,7 +34,7 @@ const (
 var watchEndings = []string{"", "WRONG_CLUSTER"}
 
 // Watches checks every batch of every watcher against the history of writes.
-func Watches(ops []history.Operation, expect Expect) history.Verdict {
+func Watches(ops []history.Operation, expect Expect) history.CheckerReport {
 	c := &watchCheck{findings: &findings{checker: "watches"}, delivered: map[history.KeyEventType]int{}}
 	ledger := ledgerOf(ops, history.ChangeLedger)
 	if ledger == nil {

@@ -60,7 +60,7 @@ func newWatchRun() *watchRun {
 	}
 }
 
-func (r *watchRun) verdict(expect check.Expect) history.Verdict {
+func (r *watchRun) verdict(expect check.Expect) history.CheckerReport {
 	return check.Watches(append(r.writes,
 		history.Operation{Kind: history.Watch, Watch: r.first, Start: 3},
 		history.Operation{Kind: history.Watch, Watch: r.second, Start: 3, Code: r.code},
@@ -73,7 +73,7 @@ func resetBatch() history.Batch {
 	return history.Batch{Reset: true, Listing: true, Revision: 8, Events: []history.KeyEvent{putEvent("a", "2", 3, 2, 3)}}
 }
 
-func requireViolation(t *testing.T, v history.Verdict, kind string) {
+func requireViolation(t *testing.T, v history.CheckerReport, kind string) {
 	t.Helper()
 	require.Equal(t, history.Fail, v.Result, v.Text)
 	require.True(t, slices.ContainsFunc(v.Violations, func(x history.Violation) bool { return x.Kind == kind }), "%v", v.Violations)

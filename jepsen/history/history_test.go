@@ -53,9 +53,9 @@ func TestReadErrorIncludesLineNumber(t *testing.T) {
 // A Fail result takes precedence over all others, and an Undecided result takes precedence over
 // Pass.
 func TestMostSevereVerdictDeterminesResult(t *testing.T) {
-	v := func(results ...history.Result) (all []history.Verdict) {
+	v := func(results ...history.Result) (all []history.CheckerReport) {
 		for _, r := range results {
-			all = append(all, history.Verdict{Result: r})
+			all = append(all, history.CheckerReport{Result: r})
 		}
 		return all
 	}

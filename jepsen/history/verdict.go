@@ -18,8 +18,8 @@ const (
 	Skipped Result = "skipped"
 )
 
-// Verdict is one checker's report on one run.
-type Verdict struct {
+// CheckerReport is one checker's report on one run.
+type CheckerReport struct {
 	Checker string `json:"checker"`
 	Result  Result `json:"result"`
 	// Text describes what was checked, with counts.
@@ -40,7 +40,7 @@ type Violation struct {
 func (v Violation) String() string { return fmt.Sprintf("%s %s: %s", v.Kind, v.Key, v.Text) }
 
 // Worst returns the worst result among the verdicts.
-func Worst(verdicts []Verdict) Result {
+func Worst(verdicts []CheckerReport) Result {
 	var all []Result
 	for _, v := range verdicts {
 		all = append(all, v.Result)

@@ -19,7 +19,7 @@ func sample() *report.Run {
 		Backend: "netns", Nodes: []string{"n1", "n2", "n3"}, Started: time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), Seconds: 25.4,
 		Command: "go run ./cmd/jepsen run -scenario kill-leader -seed 18446744073709551615 -backend netns -seconds 25",
 		Commit:  "0123456789abcdef0123456789abcdef01234567", Machine: "linux/amd64, 2 cores, 8 GiB",
-		Verdicts: []history.Verdict{
+		Verdicts: []history.CheckerReport{
 			{Checker: "exactly-once", Result: history.Pass, Text: "2,411 appends; each was applied at most once."},
 			{Checker: "linearizable", Result: history.Pass, Text: "8 keys, 3,012 operations."},
 			{Checker: "lost writes on power cut", Result: history.Skipped, Text: "FUSE is missing."},
@@ -83,7 +83,7 @@ func broken() *report.Run {
 		{Node: "n1", Outcome: history.Unknown, Code: "deadline", Start: r.Operations[500].Start, End: r.Operations[500].Start + second},
 		{Node: "n2", Outcome: history.Applied, Number: 63, Index: 900, Term: 3, Start: r.Operations[500].Start + second, End: r.Operations[500].Start + second + second/50},
 	}
-	r.Verdicts[0] = history.Verdict{
+	r.Verdicts[0] = history.CheckerReport{
 		Checker: "exactly-once", Result: history.Fail, Text: "2,411 appends; two were applied twice.",
 		Violations: []history.Violation{
 			{Kind: "duplicate effect", Key: "k4", Text: "element 7.500 appears twice in the list", Operations: []uint64{501, 1501}},

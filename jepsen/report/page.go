@@ -45,7 +45,7 @@ type page struct {
 
 // verdictView is a verdict with the operations and events around each of its violations.
 type verdictView struct {
-	history.Verdict
+	history.CheckerReport
 	Shown []violation
 }
 
@@ -70,7 +70,7 @@ func newPage(d verdictDocument) page {
 	p := page{verdictDocument: d, Events: records(nil, d.Events, func(history.Event) bool { return true })}
 	n := 0
 	for _, v := range d.Verdicts {
-		j := verdictView{Verdict: v}
+		j := verdictView{CheckerReport: v}
 		for _, x := range v.Violations[:min(len(v.Violations), maxViolations)] {
 			n++
 			ops := operations(d.Run, x.Operations)

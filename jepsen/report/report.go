@@ -43,10 +43,10 @@ type Run struct {
 	// Planted is the fault that was planted in kvnode, if any.
 	Planted string `json:"planted,omitempty"`
 	// Command is the command line that repeats the run.
-	Command  string            `json:"command"`
-	Commit   string            `json:"commit"`
-	Machine  string            `json:"machine"`
-	Verdicts []history.Verdict `json:"verdicts"`
+	Command  string                  `json:"command"`
+	Commit   string                  `json:"commit"`
+	Machine  string                  `json:"machine"`
+	Verdicts []history.CheckerReport `json:"verdicts"`
 	// Basis holds the inputs that the checkers need in addition to the history.
 	Basis      check.Basis         `json:"basis"`
 	Operations []history.Operation `json:"-"`

@@ -62,7 +62,7 @@ func TestVerdictFileHasResultAndCounts(t *testing.T) {
 		Seed       string
 		Counts     map[string]int
 		Operations []any
-		Verdicts   []history.Verdict
+		Verdicts   []history.CheckerReport
 	}
 	require.NoError(t, json.Unmarshal([]byte(read(t, filepath.Join(dir, "verdict.json"))), &got))
 	require.Equal(t, history.Fail, got.Result)
@@ -90,11 +90,11 @@ func TestReadRejectsTruncatedHistory(t *testing.T) {
 }
 
 func TestPageHeadingShowsResultAndReason(t *testing.T) {
-	pass := history.Verdict{Checker: "linearizable", Result: history.Pass, Text: "8 keys"}
-	skipped := history.Verdict{Checker: "disk", Result: history.Skipped, Text: "FUSE is missing"}
-	undecided := history.Verdict{Checker: "liveness", Result: history.Undecided, Text: "ran out of time"}
-	fail := history.Verdict{Checker: "replicas", Result: history.Fail, Text: "two digests"}
-	for want, verdicts := range map[string][]history.Verdict{
+	pass := history.CheckerReport{Checker: "linearizable", Result: history.Pass, Text: "8 keys"}
+	skipped := history.CheckerReport{Checker: "disk", Result: history.Skipped, Text: "FUSE is missing"}
+	undecided := history.CheckerReport{Checker: "liveness", Result: history.Undecided, Text: "ran out of time"}
+	fail := history.CheckerReport{Checker: "replicas", Result: history.Fail, Text: "two digests"}
+	for want, verdicts := range map[string][]history.CheckerReport{
 		"unknown: nothing was checked":                    nil,
 		"pass: no violation in 0 operations and 0 events": {skipped, pass},
 		"skipped: disk: FUSE is missing":                  {skipped},
@@ -174,7 +174,7 @@ func TestWriteRejectsNaN(t *testing.T) {
 // browser.
 func TestPageSizeIsBoundedForLongRun(t *testing.T) {
 	slow.Test(t)
-	r := &report.Run{Seconds: 8 * 3600, Verdicts: []history.Verdict{{Checker: "c", Result: history.Fail}}}
+	r := &report.Run{Seconds: 8 * 3600, Verdicts: []history.CheckerReport{{Checker: "c", Result: history.Fail}}}
 	for i := range uint64(20_000) {
 		at := int64(i) * 8 * 3600 * second / 20_000
 		r.Operations = append(r.Operations, history.Operation{ID: i, Outcome: history.Unknown, Start: at, Answer: strings.Repeat("x", 1000)})

@@ -59,7 +59,7 @@ type Result struct {
 	Operations []history.Operation
 	Events     []history.Event
 	Basis      check.Basis
-	Verdicts   []history.Verdict
+	Verdicts   []history.CheckerReport
 	Backend    cluster.Backend
 	Started    time.Time
 	Seconds    float64

@@ -20,12 +20,12 @@ import (
 // handshake builds this node's hello message and verifies the hello messages of its peers. It
 // implements transport.Hellos.
 type handshake struct {
-	config       *Config
-	addresses    *addressBook
-	confirmed    *replica.Confirmations
-	directories  *replica.Directories
-	foreignNodes *foreignNodes
-	storeVerdict func(error) error // see datadir.Dir.StoreVerdict
+	config         *Config
+	addresses      *addressBook
+	confirmed      *replica.Confirmations
+	directories    *replica.Directories
+	foreignNodes   *foreignNodes
+	storeExclusion func(error) error // see datadir.Dir.StoreExclusion
 
 	mu       sync.Mutex
 	identity datadir.Identity    // peers must support at least this identity's feature level
@@ -50,7 +50,7 @@ func newHandshake(c *Config, id datadir.Identity) *handshake {
 // still reading its log.
 func loadHandshake(c *Config, dir *datadir.Dir) (hs *handshake, err error) {
 	hs = newHandshake(c, dir.Identity())
-	hs.storeVerdict = dir.StoreVerdict
+	hs.storeExclusion = dir.StoreExclusion
 	if dir.Identity().Founded() {
 		err = hs.loadFounders(dir)
 	}
@@ -282,11 +282,11 @@ func (hs *handshake) compare(h *kvoncev1.PeerHello) error {
 			continue
 		}
 		if last := hs.replica.Stats().LastLogIndex; last < c.GetIndex() {
-			hs.exitErr = replica.NewVerdict(replica.RolledBack, "node %s acknowledged entry %d, but its log ends at %d: its "+
+			hs.exitErr = replica.NewExclusion(replica.RolledBack, "node %s acknowledged entry %d, but its log ends at %d: its "+
 				"data directory is an older copy, or its disk lost synced writes; put the latest data back, or remove "+
 				"the node and add it under a new id (kvclient member)", hs.config.ID, c.GetIndex(), last)
 			if hs.sharesLog(h) {
-				hs.exitErr = hs.storeVerdict(hs.exitErr)
+				hs.exitErr = hs.storeExclusion(hs.exitErr)
 			}
 			hs.config.Fatal(hs.exitErr)
 		}

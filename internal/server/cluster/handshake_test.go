@@ -125,7 +125,7 @@ func TestRollbackIsStoredOnlyIfThePeerSharesTheLog(t *testing.T) {
 	k, cluster, directory := soleVoter(t), datadir.ID{1}, datadir.ID{2}
 	stored := func(own datadir.ID, voters datadir.Members) (stored bool) {
 		p := newHandshake(&Config{ID: "n2", Fatal: func(error) {}}, datadir.Identity{Cluster: own, Directory: directory})
-		p.replica, p.storeVerdict = k, func(err error) error { stored = true; return err }
+		p.replica, p.storeExclusion = k, func(err error) error { stored = true; return err }
 		h := newHandshake(&Config{ID: "n3"}, datadir.Identity{Cluster: cluster}).Local()
 		h.Confirmed, h.Voters = []*kvoncev1.PeerConfirmed{{NodeId: "n2", Index: 1 << 30}}, wireMembers(voters)
 		require.ErrorContains(t, p.Check(h), "older copy")

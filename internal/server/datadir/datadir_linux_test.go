@@ -64,24 +64,24 @@ func TestRecoveryKeepsTheNewIdentityAfterAFailedSync(t *testing.T) {
 }
 
 // A full disk usually has no space for a new file, but a directory can still take another name.
-func TestVerdictsAreStoredOnAFullDisk(t *testing.T) {
+func TestExclusionsAreStoredOnAFullDisk(t *testing.T) {
 	disk, d := lossyDataDir(t)
 	require.NoError(t, durable.MkdirAll(d.raft()))
 	disk.FailWrites(syscall.ENOSPC)
 	disk.Confine("kvonce/n1/raft/rolled-back.") // the temporary file
-	require.NotErrorAs(t, d.StoreVerdict(replica.NewVerdict(replica.RolledBack, "the reason")), new(*UnstoredError))
+	require.NotErrorAs(t, d.StoreExclusion(replica.NewExclusion(replica.RolledBack, "the reason")), new(*UnstoredError))
 	disk.Confine("kvonce/n1/superseded.")
 	require.NotErrorAs(t, d.Supersede(ID{1}, "n2"), new(*UnstoredError))
 	require.NoError(t, disk.PowerCut(nil))
-	require.ErrorContains(t, d.CheckVerdicts(), "marked as rolled-back")
+	require.ErrorContains(t, d.CheckExclusions(), "marked as rolled-back")
 	require.ErrorContains(t, d.CheckSuperseded(), "was superseded")
 }
 
-func TestUnstoredVerdictIsReportedAndCanBeRetried(t *testing.T) {
+func TestUnstoredExclusionIsReportedAndCanBeRetried(t *testing.T) {
 	disk, d := lossyDataDir(t)
 	require.NoError(t, durable.MkdirAll(d.raft()))
 	disk.FailWrites(syscall.EIO)
-	err := d.StoreVerdict(replica.NewVerdict(replica.RolledBack, "the reason"))
+	err := d.StoreExclusion(replica.NewExclusion(replica.RolledBack, "the reason"))
 	require.ErrorAs(t, err, new(*replica.UnrecoverableError))
 	var unstored *UnstoredError
 	require.ErrorAs(t, err, &unstored)
@@ -90,5 +90,5 @@ func TestUnstoredVerdictIsReportedAndCanBeRetried(t *testing.T) {
 	disk.FailWrites(0)
 	require.NoError(t, unstored.Retry())
 	require.NoError(t, disk.PowerCut(nil))
-	require.ErrorContains(t, d.CheckVerdicts(), "the reason")
+	require.ErrorContains(t, d.CheckExclusions(), "the reason")
 }

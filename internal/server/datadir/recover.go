@@ -145,7 +145,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 		return nil, err
 	}
 	s := &Survivor{Stored: *stored, ID: d.id.ID, Superseded: d.CheckSuperseded() != nil, messages: stores.Archive}
-	s.Verdict = cmp.Or(d.CheckVerdicts(), s.Verdict)
+	s.Exclusion = cmp.Or(d.CheckExclusions(), s.Exclusion)
 	voters := 0
 	for _, m := range s.Members {
 		if m.Suffrage == raft.Voter {
@@ -153,7 +153,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 			s.Alone = string(m.ID) == s.ID
 		}
 	}
-	s.Alone = s.Alone && voters == 1 && s.Verdict == nil // a node with a verdict cannot simply be started
+	s.Alone = s.Alone && voters == 1 && s.Exclusion == nil // a node with a verdict cannot simply be started
 	return s, nil
 }
 
@@ -180,7 +180,7 @@ func (d *Dir) stageSuccessor(s *Survivor, o *RecoverOptions) error {
 		}
 	}
 	// A removed node's log may end with its removal, but the state still has its address.
-	if n, known := s.State.Node(s.ID); len(t.Peers) == 0 && s.Verdict != nil && known && n.RaftAddress != "" {
+	if n, known := s.State.Node(s.ID); len(t.Peers) == 0 && s.Exclusion != nil && known && n.RaftAddress != "" {
 		t.Peers = []Peer{{s.ID, n.RaftAddress}}
 	}
 	if len(t.Peers) == 0 {

@@ -16,46 +16,46 @@ import (
 // markTimeout is how long a failing node waits for a stalled disk to store a verdict.
 const markTimeout = 5 * time.Second
 
-// verdictMark is the content of a verdict's file. The file is in the Raft directory, so that it
+// exclusionMark is the content of a verdict's file. The file is in the Raft directory, so that it
 // moves with the data that it judges: a recovery sets both aside, and the latest data replaces
 // both.
-type verdictMark struct {
+type exclusionMark struct {
 	Cluster ID     `json:"cluster"` // zero if the node had not learned the cluster id yet
 	Reason  string `json:"reason"`
 }
 
-func (d *Dir) verdictPath(kind replica.VerdictKind) string {
+func (d *Dir) exclusionPath(kind replica.ExclusionKind) string {
 	return filepath.Join(d.raft(), string(kind))
 }
 
-// StoreVerdict stores the replica.Verdict in err, and returns the error with which the node must
+// StoreExclusion stores the replica.Exclusion in err, and returns the error with which the node must
 // exit. It returns any other error unchanged.
-func (d *Dir) StoreVerdict(err error) error {
-	v, ok := errors.AsType[*replica.Verdict](err)
+func (d *Dir) StoreExclusion(err error) error {
+	v, ok := errors.AsType[*replica.Exclusion](err)
 	if !ok {
 		return err
 	}
-	path := d.verdictPath(v.Kind)
-	if unstored := d.storeMark(path, verdictMark{d.Identity().Cluster, v.Reason}); unstored != nil {
+	path := d.exclusionPath(v.Kind)
+	if unstored := d.storeMark(path, exclusionMark{d.Identity().Cluster, v.Reason}); unstored != nil {
 		return errors.Join(err, unstored)
 	}
-	return verdictError(path, v.Reason)
+	return exclusionError(path, v.Reason)
 }
 
-// CheckVerdicts returns an error if a stored verdict keeps this node out of its cluster. A file
+// CheckExclusions returns an error if a stored verdict keeps this node out of its cluster. A file
 // that cannot be decoded counts too, because its name is enough to identify the verdict.
-func (d *Dir) CheckVerdicts() error {
-	for _, kind := range replica.VerdictKinds {
-		path := d.verdictPath(kind)
-		var mark verdictMark
+func (d *Dir) CheckExclusions() error {
+	for _, kind := range replica.ExclusionKinds {
+		path := d.exclusionPath(kind)
+		var mark exclusionMark
 		found, err := readMark(path, &mark)
 		switch own := d.Identity().Cluster; {
 		case found && err != nil:
-			return verdictError(path, fmt.Sprintf("this node was marked as %s, and its log from that time has the details; %s", kind, replica.Replace))
+			return exclusionError(path, fmt.Sprintf("this node was marked as %s, and its log from that time has the details; %s", kind, replica.Replace))
 		case err != nil:
 			return err
 		case found && (mark.Cluster == own || mark.Cluster == (ID{}) || own == (ID{})):
-			return verdictError(path, mark.Reason)
+			return exclusionError(path, mark.Reason)
 		}
 	}
 	return nil
@@ -73,7 +73,7 @@ func readMark(path string, mark any) (found bool, err error) {
 	return true, json.Unmarshal(text, mark)
 }
 
-func verdictError(path, reason string) error {
+func exclusionError(path, reason string) error {
 	return replica.Unrecoverable("%s. The node does not start while the file %s exists; "+
 		"see docs/operations/troubleshooting.md before you delete it", reason, path)
 }

@@ -9,16 +9,16 @@ import (
 	"github.com/kvonce/kvonce/internal/replica"
 )
 
-func TestOnlyVerdictsAreStoredAndOnlyForTheirCluster(t *testing.T) {
+func TestOnlyExclusionsAreStoredAndOnlyForTheirCluster(t *testing.T) {
 	d := &Dir{path: t.TempDir(), id: Identity{Cluster: ID{1}}}
 	require.NoError(t, os.Mkdir(d.raft(), 0o700))
 	wrongFlag := replica.Unrecoverable("wrong --id")
-	require.Equal(t, wrongFlag, d.StoreVerdict(wrongFlag))
-	require.NoError(t, d.CheckVerdicts())
+	require.Equal(t, wrongFlag, d.StoreExclusion(wrongFlag))
+	require.NoError(t, d.CheckExclusions())
 
-	err := d.StoreVerdict(replica.NewVerdict(replica.RolledBack, "the reason"))
+	err := d.StoreExclusion(replica.NewExclusion(replica.RolledBack, "the reason"))
 	require.ErrorContains(t, err, "the reason")
-	require.Equal(t, err, d.CheckVerdicts())
+	require.Equal(t, err, d.CheckExclusions())
 	d.id.Cluster = ID{2}
-	require.NoError(t, d.CheckVerdicts())
+	require.NoError(t, d.CheckExclusions())
 }

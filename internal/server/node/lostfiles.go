@@ -42,8 +42,8 @@ func (r *running) watchFiles(ctx context.Context, k *replica.Replica) {
 // and this node must stop serving reads and backups.
 func (r *running) haltOrExit(err error) {
 	replica.LogGoroutinesIfStuck(r.log, err)
-	_, verdict := errors.AsType[*replica.Verdict](err)
-	if k := r.replica.Load(); k != nil && !verdict {
+	_, excluded := errors.AsType[*replica.Exclusion](err)
+	if k := r.replica.Load(); k != nil && !excluded {
 		if loss := cmp.Or(k.Files().Loss(), r.lossBehind(err)); loss != nil {
 			k.Halt(loss)
 			r.log.Error("the node has stopped replicating, but keeps running so that its data can be saved",

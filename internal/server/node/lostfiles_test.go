@@ -92,7 +92,7 @@ func TestFailedArchiveWriteAfterALossHaltsOnlyThatNode(t *testing.T) {
 	requireSalvageable(t, m)
 }
 
-func TestVerdictEndsANodeWithLostFiles(t *testing.T) {
+func TestExcludedNodeWithLostFilesExits(t *testing.T) {
 	slow.Test(t)
 	m := startWithAllFiles(t, datadir.LogInWAL)
 	require.NoError(t, os.Remove(filepath.Join(m.config.DataDir, "node.json")))
@@ -101,7 +101,7 @@ func TestVerdictEndsANodeWithLostFiles(t *testing.T) {
 	reported.log, reported.fatal = m.node.log, make(chan error, 1)
 	reported.replica.Store(m.node.replica.Load())
 	r := running{Node: &reported, dir: &datadir.Dir{}}
-	r.haltOrExit(replica.NewVerdict(replica.Diverged, "the state differs"))
+	r.haltOrExit(replica.NewExclusion(replica.Diverged, "the state differs"))
 	require.Len(t, reported.fatal, 1)
 }
 

@@ -123,7 +123,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(dir.CheckSuperseded(), dir.CheckVerdicts(), n.loadProtection()); err != nil {
+	if err := errors.Join(dir.CheckSuperseded(), dir.CheckExclusions(), n.loadProtection()); err != nil {
 		return errors.Join(err, dir.Close())
 	}
 	active, stop := context.WithCancel(ctx)
@@ -136,7 +136,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 		n.config.Opened()
 	}
 	err = r.run(active)
-	n.awaitStoredVerdict(ctx, r.peers.Retired())
+	n.awaitStoredExclusion(ctx, r.peers.Retired())
 	return errors.Join(cmp.Or(r.peers.Retired(), err), dir.Close())
 }
 

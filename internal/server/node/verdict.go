@@ -8,19 +8,19 @@ import (
 	"github.com/kvonce/kvonce/internal/server/datadir"
 )
 
-// verdictRetryInterval is how often a node retries storing the reason why it left its cluster.
-const verdictRetryInterval = time.Second
+// exclusionRetryInterval is how often a node retries storing the reason why it left its cluster.
+const exclusionRetryInterval = time.Second
 
-// awaitStoredVerdict blocks until the reason why the node left its cluster is on disk, or ctx is
+// awaitStoredExclusion blocks until the reason why the node left its cluster is on disk, or ctx is
 // cancelled. If the node exited earlier, its supervisor could restart it, and it would vote again.
 // The Raft port is already closed.
-func (n *Node) awaitStoredVerdict(ctx context.Context, reason error) {
+func (n *Node) awaitStoredExclusion(ctx context.Context, reason error) {
 	unstored, ok := errors.AsType[*datadir.UnstoredError](reason)
 	if !ok {
 		return
 	}
 	n.log.Error("the node has left its cluster, and exits once it has stored the reason", "error", reason)
-	tick := time.NewTicker(verdictRetryInterval)
+	tick := time.NewTicker(exclusionRetryInterval)
 	defer tick.Stop()
 	for unstored.Retry() != nil {
 		if !nextTick(ctx, tick.C) {

@@ -49,7 +49,7 @@ func TestG6DivergedNodeStaysOutButCanBeRecovered(t *testing.T) {
 
 	s, err := datadir.Recover(dir, "", true)
 	require.NoError(t, err)
-	require.ErrorContains(t, s.Verdict, "a majority of the voters has")
+	require.ErrorContains(t, s.Exclusion, "a majority of the voters has")
 	before, err := filepath.Glob(filepath.Join(dir, "before-*"))
 	require.NoError(t, err)
 	require.Len(t, before, 1)
@@ -60,7 +60,7 @@ func TestG6DivergedNodeStaysOutButCanBeRecovered(t *testing.T) {
 	next.requireValue("k", "v")
 }
 
-func TestNodeDoesNotExitUntilItsVerdictIsStored(t *testing.T) {
+func TestNodeDoesNotExitUntilItsExclusionIsStored(t *testing.T) {
 	t.Parallel()
 	n, failures := &Node{log: slog.New(slog.DiscardHandler)}, 1
 	reason := &datadir.UnstoredError{Retry: func() error {
@@ -71,7 +71,7 @@ func TestNodeDoesNotExitUntilItsVerdictIsStored(t *testing.T) {
 	}}
 	stopped, cancel := context.WithCancel(t.Context())
 	cancel()
-	n.awaitStoredVerdict(stopped, &datadir.UnstoredError{Retry: func() error { return syscall.EIO }}) // must return
-	n.awaitStoredVerdict(t.Context(), reason)
+	n.awaitStoredExclusion(stopped, &datadir.UnstoredError{Retry: func() error { return syscall.EIO }}) // must return
+	n.awaitStoredExclusion(t.Context(), reason)
 	require.Negative(t, failures)
 }

@@ -157,9 +157,9 @@ func addVerdicts(out *kvoncev1.ClientView, t *registry.Tombstone) (more bool) {
 // verdictRange returns the longest range with one verdict that starts at the given sequence number.
 // The verdict is constant before the tombstone's bitmap and after it.
 func verdictRange(t *registry.Tombstone, first uint64) *kvoncev1.VerdictRange {
-	verdict, end := t.Verdict(first), min(t.First+8*uint64(len(t.Applied)), registry.MaxSequence)
+	verdict, end := t.RecordedOutcome(first), min(t.First+8*uint64(len(t.Applied)), registry.MaxSequence)
 	for seq := max(first, t.First); seq <= end; seq++ {
-		if t.Verdict(seq) != verdict {
+		if t.RecordedOutcome(seq) != verdict {
 			return &kvoncev1.VerdictRange{First: first, Last: seq - 1, Outcome: outcomeTo(verdict)}
 		}
 	}

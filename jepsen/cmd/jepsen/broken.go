@@ -120,7 +120,7 @@ func caughtByScenario(ctx context.Context, o *options, f *planted.Fault, binary 
 
 // failedCheckers lists the checkers that failed, each with the start of its first violation. That
 // shows whether the planted fault failed the run, or something else did, such as a busy machine.
-func failedCheckers(verdicts []history.Verdict) (by []string) {
+func failedCheckers(verdicts []history.CheckerReport) (by []string) {
 	for _, v := range verdicts {
 		if v.Result == history.Fail {
 			first := v.Violations[0]

@@ -215,7 +215,7 @@ func summaryOfPass(a check.Activity) string {
 }
 
 // printVerdicts prints each verdict and up to 10 of its violations.
-func printVerdicts(verdicts []history.Verdict) {
+func printVerdicts(verdicts []history.CheckerReport) {
 	for _, v := range verdicts {
 		fmt.Printf("  %-14s %-8s %s\n", v.Checker, v.Result, v.Text)
 		for i, x := range v.Violations {

@@ -113,9 +113,9 @@ type applier struct {
 	responseBytes uint64 // total size of the responses so far, including dropped ones
 }
 
-// evaluate prepares and returns the evaluation of the next command. Only one evaluation is active
+// beginEvaluation prepares and returns the evaluation of the next command. Only one evaluation is active
 // at a time.
-func (a *applier) evaluate(client uint64, salt, command []byte) *evaluation {
+func (a *applier) beginEvaluation(client uint64, salt, command []byte) *evaluation {
 	a.state.caller = client
 	a.running = evaluation{
 		state:      a.state,
@@ -246,7 +246,7 @@ func (a *applier) unregistered(command []byte) {
 	if a.rejectOverBudget(command) {
 		return
 	}
-	pending := a.evaluate(0, nil, command)
+	pending := a.beginEvaluation(0, nil, command)
 	outcome, response := pending.Evaluate()
 	// Apply the same response size limit as for a registered client.
 	if limit := a.limits.MaxResponse(); registry.ResponseOverhead+uint64(len(response)) > limit {
@@ -317,7 +317,7 @@ func (a *applier) request(clientID uint64, client *registry.OpenClient, request 
 	if request.Cancel {
 		return client.Cancel(a.at, request.Seq, request.Progress, request.Fingerprint)
 	}
-	command := a.evaluate(clientID, request.Salt, request.Command)
+	command := a.beginEvaluation(clientID, request.Salt, request.Command)
 	command.client = client
 	command.seq = request.Seq
 	decision := client.Request(a.at, a.limitsFor(request.Command), request.Seq, request.Progress, command)

@@ -130,7 +130,7 @@ func (e *evaluation) runCalls(calls [][]byte, space uint64) []byte {
 			continue
 		}
 
-		response := s.evaluate(call)
+		response := s.decodeAndRun(call)
 		s.scratch = response.append(s.scratch[:0])
 		withResponse := canon.AppendBytes(out, s.scratch)
 		laterCalls := len(calls) - i - 1

@@ -306,7 +306,7 @@ func TestTransactionReadsUseBoundedMemory(t *testing.T) {
 		return &Command{Kind: Transaction, Txn: txn}
 	}
 	held := 0
-	for _, o := range w.s.evaluate(reads(put("d", "v")).Encode()).Ops {
+	for _, o := range w.s.decodeAndRun(reads(put("d", "v")).Encode()).Ops {
 		for _, kv := range o.Keys {
 			held += len(kv.Key) + len(kv.Value)
 		}
@@ -329,7 +329,7 @@ func TestRepeatedWritesToOneKeyUseBoundedMemory(t *testing.T) {
 	for range 100 {
 		txn.Then = append(txn.Then, Op{Kind: Append, Key: []byte("k"), Value: []byte("y")})
 	}
-	require.Equal(t, NoFailure, w.s.evaluate((&Command{Kind: Transaction, Txn: txn}).Encode()).Failure)
+	require.Equal(t, NoFailure, w.s.decodeAndRun((&Command{Kind: Transaction, Txn: txn}).Encode()).Failure)
 	held := 0
 	for _, u := range w.s.keys.undo {
 		held += len(u.before)

@@ -44,7 +44,7 @@ func (e *evaluation) Evaluate() (registry.Outcome, []byte) {
 	if isBatch(e.command) && s.Level() >= BatchLevel {
 		return e.evaluateBatch()
 	}
-	response := s.evaluate(e.command)
+	response := s.decodeAndRun(e.command)
 	if response.Inbox != nil {
 		return registry.Applied, s.encodeResponse(response)
 	}
@@ -92,9 +92,9 @@ func (e *evaluation) Discard() {
 	s.resetCall()
 }
 
-// evaluate runs a command. Its effects remain pending in the state until they are kept or
+// decodeAndRun runs a command. Its effects remain pending in the state until they are kept or
 // discarded.
-func (s *State) evaluate(encoded []byte) *Response {
+func (s *State) decodeAndRun(encoded []byte) *Response {
 	command, err := s.decode(encoded)
 	limit := s.settings[MaxRequestBytes]
 	tooLarge := uint64(len(encoded)) > limit

@@ -30,8 +30,8 @@ type Hellos interface {
 	Learned(remote *kvoncev1.PeerHello, addr string)
 }
 
-// RefusedError reports that one node rejected the other during the handshake.
-type RefusedError struct {
+// RejectedError reports that one node rejected the other during the handshake.
+type RejectedError struct {
 	// Address is the Raft address that was dialed.
 	Address string
 	// Reason is the rejecting node's human-readable explanation.
@@ -41,7 +41,7 @@ type RefusedError struct {
 }
 
 // Error returns a message that includes the rejecting node and its reason.
-func (e *RefusedError) Error() string {
+func (e *RejectedError) Error() string {
 	if e.Local {
 		return fmt.Sprintf("transport: this node rejected the node at %s: %s", e.Address, e.Reason)
 	}
@@ -67,7 +67,7 @@ func (l *StreamLayer) exchange(c net.Conn, addr string, p kvoncev1.PeerHello_Pur
 		return nil, fmt.Errorf("transport: no valid handshake from %s; check that it is a node's Raft address: %w", addr, noEOF(err))
 	}
 	if reason := remote.GetRefusal(); reason != "" {
-		return nil, &RefusedError{Address: addr, Reason: sanitizeReason(reason)}
+		return nil, &RejectedError{Address: addr, Reason: sanitizeReason(reason)}
 	}
 	return remote, nil
 }
@@ -79,15 +79,15 @@ func (l *StreamLayer) acceptHello(c net.Conn) (*kvoncev1.PeerHello, error) {
 		return nil, err
 	}
 	local := l.localHello(remote.GetPurpose())
-	refused := l.checkInbound(remote)
-	if refused != nil {
-		local.Refusal = sanitizeReason(refused.Error())
+	rejection := l.checkInbound(remote)
+	if rejection != nil {
+		local.Refusal = sanitizeReason(rejection.Error())
 	}
 	if err := writeHello(c, local); err != nil {
 		return nil, err
 	}
-	if refused != nil || remote.GetPurpose() == kvoncev1.PeerHello_PROBE {
-		return nil, refused
+	if rejection != nil || remote.GetPurpose() == kvoncev1.PeerHello_PROBE {
+		return nil, rejection
 	}
 	return remote, nil
 }
@@ -132,8 +132,8 @@ func CheckPeerProtocol(remote *kvoncev1.PeerHello) error {
 
 // sanitizeReason truncates s and removes invalid UTF-8, so that it can be sent and logged.
 func sanitizeReason(s string) string {
-	if len(s) > maxRefusalBytes {
-		s = s[:maxRefusalBytes]
+	if len(s) > maxRejectionBytes {
+		s = s[:maxRejectionBytes]
 	}
 	return strings.ToValidUTF8(s, "")
 }

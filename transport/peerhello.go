@@ -22,8 +22,8 @@ const (
 	// protocols can be detected from their first bytes.
 	helloMagic = "KVR1"
 
-	// maxRefusalBytes limits the length of a rejection reason. Longer reasons are truncated.
-	maxRefusalBytes = 1 << 10
+	// maxRejectionBytes limits the length of a rejection reason. Longer reasons are truncated.
+	maxRejectionBytes = 1 << 10
 )
 
 var errNotPeer = errors.New("transport: not a raft connection")

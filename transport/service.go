@@ -75,11 +75,11 @@ func (s *Server) chargeResponse(ctx context.Context, q *kvoncev1.Request, r *kvo
 
 // start rejects a request or passes it to the backend.
 func (s *Server) start(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
-	if refused := s.precheck(c, r); refused != nil {
-		if refused.GetCode() == kvoncev1.Code_INVALID_ARGUMENT {
+	if rejection := s.precheck(c, r); rejection != nil {
+		if rejection.GetCode() == kvoncev1.Code_INVALID_ARGUMENT {
 			s.pools.InvalidRequests.Add(1)
 		}
-		reply(refused)
+		reply(rejection)
 		return
 	}
 	s.backend.Do(c, r, reply)

@@ -350,7 +350,7 @@ func (l *StreamLayer) logRejection(addr net.Addr, err error) {
 }
 
 // Dial connects to a node's Raft port within timeout, including the handshake. It returns a
-// *RefusedError if either node rejects the other.
+// *RejectedError if either node rejects the other.
 func (l *StreamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(l.done, timeout)
 	defer cancel()
@@ -377,7 +377,7 @@ func (l *StreamLayer) dialAt(ctx context.Context, id, addr string, p kvoncev1.Pe
 	}
 	if err != nil {
 		_ = c.Close()
-		return nil, &RefusedError{Address: addr, Reason: sanitizeReason(err.Error()), Local: true}
+		return nil, &RejectedError{Address: addr, Reason: sanitizeReason(err.Error()), Local: true}
 	}
 	l.hellos.Learned(remote, addr)
 	return c, nil

@@ -154,14 +154,14 @@ func TestDialReportsHandshakeRejection(t *testing.T) {
 		name   string
 		a, b   map[string]string
 		closed bool
-		want   RefusedError
+		want   RejectedError
 	}{
-		{"by the remote", nil, map[string]string{"a": "replaced folder"}, false, RefusedError{Reason: "replaced folder"}},
-		{"by the dialling side", map[string]string{"b": "other cluster"}, nil, false, RefusedError{Reason: "other cluster", Local: true}},
-		{"by both", map[string]string{"b": "x"}, map[string]string{"a": "y"}, false, RefusedError{Reason: "y"}},
-		{"not started", nil, nil, true, RefusedError{Reason: "the node has not started yet"}},
-		{"long text", nil, map[string]string{"a": strings.Repeat("é", 5000)}, false, RefusedError{Reason: strings.Repeat("é", 512)}},
-		{"odd text", nil, map[string]string{"a": "\xff!"}, false, RefusedError{Reason: "!"}},
+		{"by the remote", nil, map[string]string{"a": "replaced folder"}, false, RejectedError{Reason: "replaced folder"}},
+		{"by the dialling side", map[string]string{"b": "other cluster"}, nil, false, RejectedError{Reason: "other cluster", Local: true}},
+		{"by both", map[string]string{"b": "x"}, map[string]string{"a": "y"}, false, RejectedError{Reason: "y"}},
+		{"not started", nil, nil, true, RejectedError{Reason: "the node has not started yet"}},
+		{"long text", nil, map[string]string{"a": strings.Repeat("é", 5000)}, false, RejectedError{Reason: strings.Repeat("é", 512)}},
+		{"odd text", nil, map[string]string{"a": "\xff!"}, false, RejectedError{Reason: "!"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -174,7 +174,7 @@ func TestDialReportsHandshakeRejection(t *testing.T) {
 			_, forRaft := a.dial(b)
 			_, forCalls := a.DialCalls(t.Context(), b.port)
 			for _, err := range []error{forRaft, forCalls} {
-				var refused *RefusedError
+				var refused *RejectedError
 				require.ErrorAs(t, err, &refused)
 				require.Equal(t, tt.want, *refused)
 				require.Contains(t, err.Error(), tt.want.Reason)

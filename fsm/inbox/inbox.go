@@ -121,7 +121,7 @@ type Change struct {
 	closed       *[]*DeadLetter // further ones, written first; a pointer keeps Change comparable
 	consumer     *Consumer
 	discard      *letterKey
-	forget       *Record // a dead record to delete
+	deleteRecord *Record // a dead record to delete
 	stop, unstop *StopRecord
 	pause        *pauseChange
 	fence        uint64 // new value of the fencing token counter, or 0 if unchanged
@@ -162,8 +162,8 @@ func (b *Inbox) Commit(c *Change) {
 }
 
 func (b *Inbox) commitRemovals(c *Change) {
-	if c.forget != nil {
-		b.removeRecord(c.forget.Key)
+	if c.deleteRecord != nil {
+		b.removeRecord(c.deleteRecord.Key)
 	}
 	if c.unstop != nil {
 		b.removeStop(c.unstop.Key)

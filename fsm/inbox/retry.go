@@ -46,7 +46,7 @@ func (d *DeadLetter) retryable() bool { return d.Reason == ReasonRejected || d.N
 func (x *call) withdrawRejection(r *Record) Decision {
 	c := Change{discard: &letterKey{Key: x.Key}}
 	if r != nil && r.State == Dead && r.AnyFingerprint {
-		c.forget = r
+		c.deleteRecord = r
 	}
 	return respond(Response{Status: Changed}).with(c)
 }

@@ -72,7 +72,7 @@ func (c clocks) agreeing(id raft.ServerID) (n int) {
 func (m *ClockMonitor) compareClocks(ctx context.Context) clocks {
 	ctx, cancel := context.WithTimeout(ctx, skewTimeout)
 	defer cancel()
-	ahead, voters := AskVoters(m.members(), func(s raft.Server) (time.Duration, bool) {
+	ahead, voters := queryVoters(m.members(), func(s raft.Server) (time.Duration, bool) {
 		if s.ID == m.self {
 			return 0, true
 		}

@@ -166,7 +166,7 @@ func (a *digestChecker) collectDigests(ctx context.Context, index uint64) (repor
 	// complete, because it delivers the alarm status.
 	agreed, agree := context.WithCancel(ctx)
 	defer agree()
-	return AskVoters(members, func(s raft.Server) (uint64, bool) {
+	return queryVoters(members, func(s raft.Server) (uint64, bool) {
 		sum, known := a.awaitDigest(ctx, agreed.Done(), s, index)
 		mu.Lock()
 		defer mu.Unlock()
@@ -205,9 +205,9 @@ func quorumDigest(reports map[raft.ServerID]uint64, voters int) (uint64, bool) {
 	return 0, false
 }
 
-// AskVoters calls query for all voters concurrently. It returns the successful responses and the
+// queryVoters calls query for all voters concurrently. It returns the successful responses and the
 // number of voters.
-func AskVoters[T any](c raft.Configuration, query func(raft.Server) (T, bool)) (responses map[raft.ServerID]T, voters int) {
+func queryVoters[T any](c raft.Configuration, query func(raft.Server) (T, bool)) (responses map[raft.ServerID]T, voters int) {
 	responses = map[raft.ServerID]T{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup

@@ -29,9 +29,9 @@ var (
 	ErrBehind = errBehind
 )
 
-// Damage corrupts the digest that the replica reports for an entry, as a flipped bit in its state
+// CorruptState corrupts the digest that the replica reports for an entry, as a flipped bit in its state
 // would.
-func (r *Replica) Damage(index, bits uint64) bool {
+func (r *Replica) CorruptState(index, bits uint64) bool {
 	sum, known := r.machine.digests.at(index)
 	if known {
 		r.machine.digests.add(index, sum^bits, false)

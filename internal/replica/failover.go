@@ -114,7 +114,7 @@ func (r *Replica) pollVoters(ctx context.Context, id string, term uint64) (rank 
 	if status != leaderGone || !own.Stands {
 		return 0, status
 	}
-	responses, voters := AskVoters(r.Members(), func(s raft.Server) (*kvoncev1.SuccessionResponse, bool) {
+	responses, voters := queryVoters(r.Members(), func(s raft.Server) (*kvoncev1.SuccessionResponse, bool) {
 		switch {
 		case s.ID == r.config.ID:
 			return own, true

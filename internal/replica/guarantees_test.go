@@ -228,7 +228,7 @@ func TestG6NodeWithDivergentStateStops(t *testing.T) {
 					corrupt = c.Others(l)[0]
 				}
 				l.Do(transport.Caller{}, Put("k", "v"))
-				require.Eventually(t, func() bool { return corrupt.Damage(l.View().Index(), 1) }, time.Second, time.Millisecond)
+				require.Eventually(t, func() bool { return corrupt.CorruptState(l.View().Index(), 1) }, time.Second, time.Millisecond)
 				require.Eventually(t, func() bool { return len(corrupt.Fatal) > 0 }, time.Minute, 100*time.Millisecond)
 				err := <-corrupt.Fatal
 				require.ErrorAs(t, err, new(*replica.UnrecoverableError))
@@ -249,7 +249,7 @@ func TestG6DigestAlarmBlocksSnapshotTransfers(t *testing.T) {
 		l.Do(transport.Caller{}, Put("k", "v"))
 		index := l.View().Index()
 		for i, m := range c.Others(l) {
-			require.Eventually(t, func() bool { return m.Damage(index, uint64(i+1)) }, time.Second, time.Millisecond)
+			require.Eventually(t, func() bool { return m.CorruptState(index, uint64(i+1)) }, time.Second, time.Millisecond)
 		}
 		for _, m := range c.Nodes { // followers need the alarm too, since one may become the leader
 			require.Eventually(t, func() bool { return m.Stats().DigestAlarm }, time.Minute, 100*time.Millisecond)

@@ -39,7 +39,7 @@ func (r *Replica) Halt(loss error) {
 		r.machine.abandoned.Store(true)
 		r.gate.close()
 		r.raft.Shutdown()
-		r.transport.Refuse()
+		r.transport.RejectRPCs()
 	}
 }
 

@@ -74,7 +74,7 @@ func (r *Replica) leaderConfirmsRemoval(ctx context.Context) bool {
 		}
 	}
 	// Query the nodes concurrently, because some of them may hang.
-	leaders, _ := AskVoters(others, func(s raft.Server) (*kvoncev1.StatusResponse, bool) {
+	leaders, _ := queryVoters(others, func(s raft.Server) (*kvoncev1.StatusResponse, bool) {
 		out, err := r.config.Remotes.Status(ctx, string(s.Address))
 		return out, err == nil && out.GetRole() == "leader" && out.GetReady() && out.GetTerm() >= r.raft.CurrentTerm() && bytes.Equal(out.GetIncarnation(), cluster[:])
 	})

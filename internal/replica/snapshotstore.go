@@ -28,7 +28,7 @@ type watchedSnapshots struct {
 func (s *watchedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, content, err := s.SnapshotStore.Open(id)
 	if err != nil && err.Error() == crcMismatch {
-		s.stop(&raftguard.DamagedError{What: "snapshot " + id, Why: "checksum mismatch"})
+		s.stop(&raftguard.CorruptionError{What: "snapshot " + id, Why: "checksum mismatch"})
 	}
 	return meta, content, err
 }
@@ -36,7 +36,7 @@ func (s *watchedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 // List implements raft.SnapshotStore.
 func (s *watchedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	list, err := s.SnapshotStore.List()
-	if _, ok := errors.AsType[*raftguard.DamagedError](err); ok || errors.Is(err, raftguard.ErrUnreadableSnapshot) {
+	if _, ok := errors.AsType[*raftguard.CorruptionError](err); ok || errors.Is(err, raftguard.ErrUnreadableSnapshot) {
 		// Do not wrap the error, so that it is not treated as corruption. A transient read error
 		// can also hide a snapshot, so the checks at the next startup decide whether the snapshot
 		// is corrupt.

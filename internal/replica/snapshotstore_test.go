@@ -14,14 +14,14 @@ import (
 )
 
 func TestG6CorruptSnapshotFileStopsTheLeaderThatSendsIt(t *testing.T) {
-	require.ErrorAs(t, sendTruncatedSnapshot(t, "state.bin"), new(*raftguard.DamagedError))
+	require.ErrorAs(t, sendTruncatedSnapshot(t, "state.bin"), new(*raftguard.CorruptionError))
 }
 
 // The next startup decides whether the snapshot is corrupt.
 func TestUnreadableSnapshotMetadataRestartsTheLeaderThatSendsIt(t *testing.T) {
 	err := sendTruncatedSnapshot(t, "meta.json")
 	require.ErrorContains(t, err, "restart the node")
-	require.NotErrorAs(t, err, new(*raftguard.DamagedError))
+	require.NotErrorAs(t, err, new(*raftguard.CorruptionError))
 }
 
 // sendTruncatedSnapshot returns the error with which the leader stops.

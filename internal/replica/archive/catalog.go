@@ -124,7 +124,7 @@ func (c *catalog) openExisting(discardIncoming func(idle time.Duration)) error {
 	if err := c.findLeftovers(stored); err != nil {
 		return err
 	}
-	full := c.disk.room() < databaseBytes*uint64(len(stored.entries)) // opening writes files
+	full := c.disk.writeBudget() < databaseBytes*uint64(len(stored.entries)) // opening writes files
 	if full && c.cataloged.Load() && !slices.ContainsFunc(stored.entries, c.disk.isMissing) {
 		discardIncoming(0)
 		c.removeLeftovers()

@@ -55,7 +55,7 @@ func (c *compactor) cleanRows(ctx context.Context, g *generation) (err error) {
 		if from, err = c.catalog.sweep(g, from, c.oldest.Index, selection); err != nil {
 			return err
 		}
-		if from == nil || c.disk.room() < BatchBytes { // on a nearly full disk, the next step needs the space
+		if from == nil || c.disk.writeBudget() < BatchBytes { // on a nearly full disk, the next step needs the space
 			if err := c.reclaim(ctx, g); err != nil {
 				return err
 			}
@@ -76,7 +76,7 @@ func (c *catalog) sweep(g *generation, from []byte, cleaned uint64,
 	selection func(inbox.Queue) obsolete) ([]byte, error) {
 	next := make(chan []byte, 1)
 	err := c.writeIn(g, func(w *writer) error {
-		step := &sweepStep{writer: w, selection: selection, markers: markers{}, room: max(c.disk.room(), minStepBytes)}
+		step := &sweepStep{writer: w, selection: selection, markers: markers{}, writeBudget: max(c.disk.writeBudget(), minStepBytes)}
 		resume, err := step.collect(from)
 		if err != nil {
 			return err
@@ -102,7 +102,7 @@ type sweepStep struct {
 	markers        markers
 	visited, bytes uint64
 	// written estimates the size of the step's tables, which must not exceed room.
-	written, room uint64
+	written, writeBudget uint64
 }
 
 type rowRange struct {
@@ -112,7 +112,7 @@ type rowRange struct {
 }
 
 func (s *sweepStep) full() bool {
-	return s.visited >= BatchRecords || s.bytes >= BatchBytes || s.written >= s.room
+	return s.visited >= BatchRecords || s.bytes >= BatchBytes || s.written >= s.writeBudget
 }
 
 // rowBytes returns the uncompressed size of the current row.

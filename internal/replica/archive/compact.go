@@ -76,12 +76,12 @@ func (c *compactor) warnOfSpace() {
 // compactOnce performs the most urgent step that fits on the disk, if any is due.
 func (c *compactor) compactOnce(ctx context.Context) (worked bool, err error) {
 	free := c.disk.freeBytes()
-	room := (free - min(free, c.options.LogReserveBytes)) / 4
+	writeBudget := (free - min(free, c.options.LogReserveBytes)) / 4
 	for _, g := range c.catalog.list() {
 		// A large generation 0 shrinks by row cleanup first.
 		if g.awaitsSealing() || (g.number == 0 && !g.size().reaches(c.catalog.sizeLimit())) {
 			switch {
-			case c.rebuiltBytes(g) > room:
+			case c.rebuiltBytes(g) > writeBudget:
 				err = errNoSpace
 			case c.hasTurn(g):
 				return true, c.rebuild(ctx, "archive generation sealed", g)
@@ -90,19 +90,19 @@ func (c *compactor) compactOnce(ctx context.Context) (worked bool, err error) {
 			}
 		}
 	}
-	if pair := c.overlapping(room); pair != nil {
+	if pair := c.overlapping(writeBudget); pair != nil {
 		return true, c.rebuild(ctx, "archive generations merged", pair...)
 	}
 	switch g := c.mostWasteful(); {
 	case g == nil:
-	case c.rebuiltBytes(g) <= room:
+	case c.rebuiltBytes(g) <= writeBudget:
 		return true, c.rebuild(ctx, "archive generation rewritten", g)
 	case c.canCleanInPlace(g):
 		return true, c.unseal(ctx, g)
 	default:
 		return false, errNoSpace
 	}
-	if run := c.mergeable(room); len(run) > 1 {
+	if run := c.mergeable(writeBudget); len(run) > 1 {
 		return true, c.rebuild(ctx, "archive generations merged", run...)
 	}
 	return false, err
@@ -139,7 +139,7 @@ func (c *compactor) mostWasteful() (worst *generation) {
 			worst, highest = g, share
 		}
 	}
-	tolerated := min(c.catalog.diskBytes()/sealedGarbageShare, c.disk.room())
+	tolerated := min(c.catalog.diskBytes()/sealedGarbageShare, c.disk.writeBudget())
 	if uint64(garbage) < max(min(c.options.batchRecords(), minGarbageBytes), tolerated) {
 		return nil
 	}
@@ -148,13 +148,13 @@ func (c *compactor) mostWasteful() (worst *generation) {
 
 // mergeable returns the longest run of small generations that fits into one, if there are too many.
 // Nothing is merged during a transfer, because the follower would get some rows twice.
-func (c *compactor) mergeable(room uint64) (longest []*generation) {
+func (c *compactor) mergeable(writeBudget uint64) (longest []*generation) {
 	list, target, small := c.catalog.list(), c.catalog.targetSize(mergedShare), 0
 	isSmall := func(g *generation) bool { return g.seal != nil && !g.size().plus(g.size()).reaches(target) }
 	for start := range list {
 		end, size, disk := start, Size{}, uint64(databaseBytes)
 		for ; end < len(list) && isSmall(list[end]) && !size.reaches(target); end++ {
-			if size, disk = size.plus(list[end].size()), disk+list[end].diskBytes.Load(); disk > room {
+			if size, disk = size.plus(list[end].size()), disk+list[end].diskBytes.Load(); disk > writeBudget {
 				break
 			}
 		}

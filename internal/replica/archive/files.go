@@ -43,9 +43,9 @@ func newDisk(parent string, o *Options, stalled func(error)) *disk {
 
 func (d *disk) path(name string) string { return d.PathJoin(d.parent, name) }
 
-// room returns how many bytes one step of cleanup may write. It leaves most of the free space to
+// writeBudget returns how many bytes one step of cleanup may write. It leaves most of the free space to
 // the Raft log and to Pebble's compactions.
-func (d *disk) room() uint64 { return d.freeBytes() / 4 }
+func (d *disk) writeBudget() uint64 { return d.freeBytes() / 4 }
 
 func (d *disk) freeBytes() uint64 {
 	usage, err := d.GetDiskUsage(d.parent)

@@ -31,8 +31,8 @@ const (
 // reclaim rewrites the tables that hold garbage, if there is enough of it. If the disk lacks the
 // space for a step, it leaves the rest to the next cleanup.
 func (c *compactor) reclaim(ctx context.Context, g *generation) error {
-	room, hidden := c.disk.room(), g.hidden.Load()
-	if room < minStepBytes {
+	writeBudget, hidden := c.disk.writeBudget(), g.hidden.Load()
+	if writeBudget < minStepBytes {
 		return nil
 	}
 	var found garbage
@@ -41,7 +41,7 @@ func (c *compactor) reclaim(ctx context.Context, g *generation) error {
 		return err
 	}
 	err := c.health.whileOpen(func() error { return c.health.fail(c.health.supervise(find)) })
-	if err != nil || hidden+found.excised < max(minGarbageBytes, min(found.total/garbageShare, room)) {
+	if err != nil || hidden+found.excised < max(minGarbageBytes, min(found.total/garbageShare, writeBudget)) {
 		return err
 	}
 	for _, span := range found.spans {
@@ -139,7 +139,7 @@ func rowsOf(t *pebble.SSTableInfo) pebble.KeyRange {
 // rewriteSpan rewrites a range of rows in steps, so that archiving can continue in between.
 func (c *compactor) rewriteSpan(ctx context.Context, g *generation, span pebble.KeyRange) (done bool, err error) {
 	for from := span.Start; !bytes.Equal(from, span.End); {
-		limit := min(c.disk.room(), rowTableBytes)
+		limit := min(c.disk.writeBudget(), rowTableBytes)
 		if ctx.Err() != nil || limit < minStepBytes {
 			return false, ctx.Err()
 		}

@@ -58,12 +58,12 @@ func advanceTo(it *pebble.Iterator, key []byte) bool {
 }
 
 // overlapping returns two sealed generations that seem to share many rows, and that can be merged.
-func (c *compactor) overlapping(room uint64) []*generation {
+func (c *compactor) overlapping(writeBudget uint64) []*generation {
 	list := slices.DeleteFunc(slices.Clone(c.catalog.list()), func(g *generation) bool { return g.seal == nil })
 	for i, a := range list {
 		for _, b := range list[i+1:] {
 			if a.seal.sharedBytes(&b.seal.summary)*repeatedShare >= a.size().Bytes+b.size().Bytes &&
-				c.rebuiltBytes(a)+c.rebuiltBytes(b) <= room && c.sending.Load() == 0 {
+				c.rebuiltBytes(a)+c.rebuiltBytes(b) <= writeBudget && c.sending.Load() == 0 {
 				return []*generation{a, b}
 			}
 		}

@@ -109,8 +109,8 @@ func (c *compactor) drop(dead []*generation) error {
 // canCleanInPlace reports whether unsealing would free space. A table's file stays until all of it
 // is rewritten, and for as long as a scrub or transfer holds the sealed generation.
 func (c *compactor) canCleanInPlace(g *generation) bool {
-	limit := max(c.disk.room(), rowTableBytes+rowTableBytes/8)
-	return c.disk.room() >= databaseBytes && g.holders.Load() == 1 &&
+	limit := max(c.disk.writeBudget(), rowTableBytes+rowTableBytes/8)
+	return c.disk.writeBudget() >= databaseBytes && g.holders.Load() == 1 &&
 		!slices.ContainsFunc(g.seal.database, func(f sealedFile) bool { return f.size > limit })
 }
 

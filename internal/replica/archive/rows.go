@@ -90,7 +90,7 @@ func (s rowSet) inKeyOrder() (queues []queueRows) {
 }
 
 func (q *queueRows) append(r *inbox.Record) {
-	q.data, q.rows = withRoom(q.data, int(r.Size())), withRoom(q.rows, 1)
+	q.data, q.rows = withCapacity(q.data, int(r.Size())), withCapacity(q.rows, 1)
 	next := row{start: len(q.data), hash: hashOf(r.Message), size: uint32(r.Size()), resultGone: r.ResultGone}
 	q.data = appendRowKey(q.data, q.queue, r.Place())
 	next.valueStart = len(q.data)
@@ -105,9 +105,9 @@ func (q *queueRows) indexLastRow() {
 	r.previous, q.last[r.hash] = q.last[r.hash], len(q.rows)
 }
 
-// withRoom doubles a full slice. The built-in append grows a large slice in much smaller steps, and
+// withCapacity doubles a full slice. The built-in append grows a large slice in much smaller steps, and
 // so copies each element about four times.
-func withRoom[T any](s []T, n int) []T {
+func withCapacity[T any](s []T, n int) []T {
 	if cap(s)-len(s) >= n {
 		return s
 	}

@@ -215,7 +215,7 @@ func TestCleanupFreesSpaceOnANearlyFullDisk(t *testing.T) {
 }
 
 // Reclaiming is optional, so it must not be the write that stops the node.
-func TestReclaimingWaitsForRoomOnAFullDisk(t *testing.T) {
+func TestReclaimingWaitsForSpaceOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	disk := newSmallDisk(t)
 	f := newFixture(t, disk)

@@ -127,8 +127,8 @@ func (w *writer) add(batch rowSet) (err error) {
 	}
 	var index keyList
 	for _, q := range queues {
-		index.spans = withRoom(index.spans, len(q.rows))
-		index.buffer = withRoom(index.buffer, len(q.rows)*(len(q.queue.Name)+indexKeyBytes))
+		index.spans = withCapacity(index.spans, len(q.rows))
+		index.buffer = withCapacity(index.buffer, len(q.rows)*(len(q.queue.Name)+indexKeyBytes))
 		for _, r := range q.rows {
 			w.added = w.added.plus(Size{1, uint64(r.size)})
 			index.addIndexKey(q.queue, r.hash, q.key(r).since())

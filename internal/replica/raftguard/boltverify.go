@@ -17,15 +17,15 @@ const (
 
 var confKeys = []string{keyTerm, keyVote, keyVoteTerm, keyVoteCandidate}
 
-// VerifyBolt validates the pages of an existing bbolt file, and returns a *DamagedError if the file
+// VerifyBolt validates the pages of an existing bbolt file, and returns a *CorruptionError if the file
 // is missing or corrupt. Call it before OpenBolt. The file must not be written during the call.
 func VerifyBolt(path string) error {
 	err := boltfile.Verify(path, storeSchema)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return &DamagedError{path, "it is missing"}
+		return &CorruptionError{path, "it is missing"}
 	case boltfile.IsCorrupt(err):
-		return &DamagedError{path, err.Error()}
+		return &CorruptionError{path, err.Error()}
 	}
 	return err
 }

@@ -19,8 +19,8 @@ func startVoter(t *testing.T, guarded bool, members raft.Configuration) *followe
 	return startFollower(t, guarded, logs, raft.NewInmemSnapshotStore())
 }
 
-// askForVotes sends the follower a pre-vote request and then a vote request.
-func (f *follower) askForVotes(t *testing.T, candidate raft.ServerID, last logPosition) (preVote, vote bool) {
+// requestVotes sends the follower a pre-vote request and then a vote request.
+func (f *follower) requestVotes(t *testing.T, candidate raft.ServerID, last logPosition) (preVote, vote bool) {
 	t.Helper()
 	preVoteRequest := &raft.RequestPreVoteRequest{RPCHeader: header(candidate), Term: electionTerm,
 		LastLogTerm: last.term, LastLogIndex: last.index}
@@ -58,7 +58,7 @@ func TestNodeWithOutdatedMembershipVotesForTheNewVoter(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
-				preVote, vote := startVoter(t, guarded, c.members).askForVotes(t, "new", c.candidate)
+				preVote, vote := startVoter(t, guarded, c.members).requestVotes(t, "new", c.candidate)
 				require.Equal(t, guarded, preVote)
 				require.Equal(t, guarded, vote)
 			})
@@ -69,7 +69,7 @@ func TestNodeWithOutdatedMembershipVotesForTheNewVoter(t *testing.T) {
 func TestNodeWithoutMembershipVotes(t *testing.T) {
 	withAndWithoutGuardSynctest(t, func(t *testing.T, guarded bool) {
 		f := startFollower(t, guarded, raft.NewInmemStore(), raft.NewInmemSnapshotStore())
-		preVote, vote := f.askForVotes(t, "l", logPosition{term: snapTerm, index: snapIndex})
+		preVote, vote := f.requestVotes(t, "l", logPosition{term: snapTerm, index: snapIndex})
 		require.True(t, preVote)
 		require.True(t, vote)
 	})
@@ -79,9 +79,9 @@ func TestUnknownCandidatesGetOneVotePerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := startVoter(t, true, voters("l", "f"))
 		longer := logPosition{term: snapTerm, index: snapIndex + 1}
-		_, vote := f.askForVotes(t, "first", longer)
+		_, vote := f.requestVotes(t, "first", longer)
 		require.True(t, vote)
-		_, vote = f.askForVotes(t, "second", longer)
+		_, vote = f.requestVotes(t, "second", longer)
 		require.False(t, vote)
 	})
 }
@@ -95,7 +95,7 @@ func TestRemovedNodeCannotRaiseTheTerm(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := startVoter(t, true, voters("l", "f"))
-				preVote, _ := f.askForVotes(t, "removed", last)
+				preVote, _ := f.requestVotes(t, "removed", last)
 				require.False(t, preVote)
 				f.requireIgnores(t, last)
 

@@ -14,15 +14,15 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// DamagedError reports that data read from disk is corrupt.
-type DamagedError struct {
+// CorruptionError reports that data read from disk is corrupt.
+type CorruptionError struct {
 	// What identifies the corrupt data, such as "log entry 17".
 	What string
 	// Why describes the corruption, such as "checksum mismatch".
 	Why string
 }
 
-func (e *DamagedError) Error() string { return fmt.Sprintf("%s is corrupt: %s", e.What, e.Why) }
+func (e *CorruptionError) Error() string { return fmt.Sprintf("%s is corrupt: %s", e.What, e.Why) }
 
 // IsSystemError reports whether the operating system failed an operation on a file that exists.
 // Such an error proves nothing about the file's content.
@@ -47,7 +47,7 @@ type CheckedLog struct {
 }
 
 // NewCheckedLog wraps the innermost log store. When GetLog cannot read an entry, it calls fatal,
-// with a *DamagedError if the entry is corrupt. It does so before returning the error, because Raft
+// with a *CorruptionError if the entry is corrupt. It does so before returning the error, because Raft
 // would panic on that error.
 func NewCheckedLog(inner raft.LogStore, fatal func(error)) *CheckedLog {
 	return &CheckedLog{LogStore: inner, fatal: fatal}
@@ -75,7 +75,7 @@ func (c *CheckedLog) StoreLogs(logs []*raft.Log) error {
 // GetLog implements raft.LogStore.
 func (c *CheckedLog) GetLog(index uint64, out *raft.Log) error {
 	err := c.read(index, out)
-	_, isCorrupt := err.(*DamagedError)
+	_, isCorrupt := err.(*CorruptionError)
 	if isCorrupt || IsSystemError(err) {
 		c.fatal(err)
 		<-time.After(panicGrace)
@@ -94,17 +94,17 @@ func (c *CheckedLog) read(index uint64, out *raft.Log) error {
 	case IsSystemError(err):
 		return fmt.Errorf("cannot read %s (%w); check the disk, then restart the node", what, err)
 	case err != nil:
-		return &DamagedError{what, err.Error()} // the entry cannot be decoded
+		return &CorruptionError{what, err.Error()} // the entry cannot be decoded
 	}
 	extensions, sum, ok := cutSum(out.Extensions)
 	out.Extensions = extensions
 	switch {
 	case !ok:
-		return &DamagedError{what, "missing checksum"}
+		return &CorruptionError{what, "missing checksum"}
 	case out.Index != index:
-		return &DamagedError{what, fmt.Sprintf("stored index is %d", out.Index)}
+		return &CorruptionError{what, fmt.Sprintf("stored index is %d", out.Index)}
 	case sum != sumOfLog(out):
-		return &DamagedError{what, "checksum mismatch"}
+		return &CorruptionError{what, "checksum mismatch"}
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func isStoreClosed(err error) bool {
 }
 
 // Verify reads the whole log and returns the term of the last entry, or 0 if the log is empty. It
-// returns a *DamagedError if an entry is missing or corrupt. A node calls it at startup, before
+// returns a *CorruptionError if an entry is missing or corrupt. A node calls it at startup, before
 // applying any entry.
 func (c *CheckedLog) Verify() (lastTerm uint64, err error) {
 	first, err := c.FirstIndex()
@@ -129,7 +129,7 @@ func (c *CheckedLog) Verify() (lastTerm uint64, err error) {
 		var entry raft.Log
 		err := c.read(index, &entry)
 		if err == raft.ErrLogNotFound {
-			return 0, &DamagedError{fmt.Sprintf("log entry %d", index), "it is missing"}
+			return 0, &CorruptionError{fmt.Sprintf("log entry %d", index), "it is missing"}
 		}
 		if err != nil {
 			return 0, err
@@ -182,7 +182,7 @@ func (c *CheckedStable) Set(key, value []byte) error {
 	return c.StableStore.Set(key, appendSum(copied, sumOfValue(key, value)))
 }
 
-// Get implements raft.StableStore. It returns a *DamagedError if the value is corrupt.
+// Get implements raft.StableStore. It returns a *CorruptionError if the value is corrupt.
 func (c *CheckedStable) Get(key []byte) ([]byte, error) {
 	stored, err := c.StableStore.Get(key)
 	if err != nil || len(stored) == 0 { // the in-memory store returns an empty value for a missing key
@@ -190,7 +190,7 @@ func (c *CheckedStable) Get(key []byte) ([]byte, error) {
 	}
 	value, sum, ok := cutSum(stored)
 	if !ok || sum != sumOfValue(key, value) {
-		return nil, &DamagedError{"Raft " + string(key), "checksum mismatch"}
+		return nil, &CorruptionError{"Raft " + string(key), "checksum mismatch"}
 	}
 	return value, nil
 }
@@ -209,7 +209,7 @@ func (c *CheckedStable) GetUint64(key []byte) (uint64, error) {
 	case len(v) == 0:
 		return 0, nil
 	case len(v) != 8:
-		return 0, &DamagedError{"Raft " + string(key), fmt.Sprintf("value has %d bytes, expected 8", len(v))}
+		return 0, &CorruptionError{"Raft " + string(key), fmt.Sprintf("value has %d bytes, expected 8", len(v))}
 	}
 	return binary.BigEndian.Uint64(v), nil
 }
@@ -229,7 +229,7 @@ func (c *CheckedStable) Verify(lastTerm uint64) error {
 	}
 	if newest := max(lastTerm, voteTerm); term < newest {
 		why := fmt.Sprintf("stored term is %d, but a vote or log entry has term %d", term, newest)
-		return &DamagedError{"Raft term", why}
+		return &CorruptionError{"Raft term", why}
 	}
 	return nil
 }

@@ -141,7 +141,7 @@ func TestG6BoltBitFlipsAreDetected(t *testing.T) {
 		require.NoError(t, os.Remove(path))
 		if err != nil {
 			detected++
-			require.ErrorAs(t, err, new(*DamagedError), "byte %d bit %d: %v", at, bit, err)
+			require.ErrorAs(t, err, new(*CorruptionError), "byte %d bit %d: %v", at, bit, err)
 			continue
 		}
 		require.Equal(t, []uint64{5, 4, 300}, []uint64{term, voted, uint64(entries)}, "byte %d bit %d", at, bit)
@@ -171,7 +171,7 @@ func TestG2TruncatedAndZeroedFilesAreDetected(t *testing.T) {
 		term, voted, entries, err := readBoltFile(path)
 		if err != nil {
 			detected++
-			require.ErrorAs(t, err, new(*DamagedError), name)
+			require.ErrorAs(t, err, new(*CorruptionError), name)
 			continue
 		}
 		require.Equal(t, []uint64{5, 4, 300}, []uint64{term, voted, uint64(entries)}, name)
@@ -193,7 +193,7 @@ func TestCorruptEntryStopsNodeBeforeRaftPanics(t *testing.T) {
 	l.Data = []byte("c0ntent")
 	require.NoError(t, disk.StoreLog(&l))
 	go func() { _ = logs.GetLog(1, new(raft.Log)) }()
-	require.ErrorAs(t, <-fatal, new(*DamagedError))
+	require.ErrorAs(t, <-fatal, new(*CorruptionError))
 }
 
 // Without checksums, the store returns a corrupt entry and no error.
@@ -221,13 +221,13 @@ func TestFlippedBitIsDetectedOnlyWithChecksums(t *testing.T) {
 
 func TestVerificationDetectsLostTerm(t *testing.T) {
 	s := NewCheckedStable(raft.NewInmemStore())
-	require.ErrorAs(t, s.Verify(3), new(*DamagedError), "the log has entries of term 3")
+	require.ErrorAs(t, s.Verify(3), new(*CorruptionError), "the log has entries of term 3")
 	require.NoError(t, s.SetUint64([]byte(keyTerm), 3))
 	require.NoError(t, s.Verify(3))
 	votes := NewVoteStore(s)
 	require.NoError(t, votes.SetUint64(voteTerm, 4))
 	require.NoError(t, votes.Set(voteCandidate, []byte("a")))
-	require.ErrorAs(t, s.Verify(3), new(*DamagedError), "a vote of term 4")
+	require.ErrorAs(t, s.Verify(3), new(*CorruptionError), "a vote of term 4")
 }
 
 func TestVerificationDetectsGapInLog(t *testing.T) {

@@ -27,7 +27,7 @@ func TestLogReadErrorIsFatalButNotCorruption(t *testing.T) {
 	go func() { _ = logs.GetLog(1, new(raft.Log)) }()
 	for _, err := range []error{atStartup, <-fatal} {
 		require.ErrorIs(t, err, syscall.EIO)
-		_, damaged := errors.AsType[*DamagedError](err)
+		_, damaged := errors.AsType[*CorruptionError](err)
 		require.False(t, damaged)
 	}
 }
@@ -49,7 +49,7 @@ func TestSnapshotThatCannotBeCompletedIsRemoved(t *testing.T) {
 }
 
 // Without a new snapshot, a node can neither truncate its log nor clean up its archive.
-func TestOlderSnapshotMakesRoomForANewOne(t *testing.T) {
+func TestOlderSnapshotIsDeletedToFitANewOne(t *testing.T) {
 	dir, newestDir, store := twoSnapshots(t, true)
 	checked := store.(*CheckedSnapshots)
 	kept := func(free uint64) []string {

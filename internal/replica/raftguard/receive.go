@@ -41,9 +41,9 @@ func (t *Transport) Close() error {
 	return t.Inner.Close()
 }
 
-// Refuse makes incoming RPCs fail. Call it once, if the process outlives Raft. Each RPC would
+// RejectRPCs makes incoming RPCs fail. Call it once, if the process outlives Raft. Each RPC would
 // otherwise hold its connection forever.
-func (t *Transport) Refuse() { close(t.refusing) }
+func (t *Transport) RejectRPCs() { close(t.rejecting) }
 
 // forward passes incoming RPCs to Raft until Close is called. The inner transport never closes its
 // channel.
@@ -122,7 +122,7 @@ func (t *Transport) releaseAfter(wait func() error, rpc raft.RPC) {
 func (t *Transport) deliver(rpc raft.RPC) {
 	select {
 	case t.consumer <- rpc:
-	case <-t.refusing:
+	case <-t.rejecting:
 		rpc.Respond(nil, raft.ErrRaftShutdown)
 	case <-t.closed:
 		rpc.Respond(nil, raft.ErrTransportShutdown) // never blocks: the response channel is buffered

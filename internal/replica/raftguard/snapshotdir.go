@@ -60,18 +60,18 @@ func PrepareSnapshotDir(dir string) error {
 //
 // The index of a corrupt snapshot is taken from its directory name. The snapshot is removed if a
 // newer snapshot or the log covers that index, as happens after a crash while Raft was removing an
-// old snapshot. Otherwise VerifySnapshots returns a *DamagedError.
+// old snapshot. Otherwise VerifySnapshots returns a *CorruptionError.
 func VerifySnapshots(dir string, logs raft.LogStore) error {
 	newestIntact, corrupt, err := verifyEachSnapshot(filepath.Join(dir, snapshotsDir))
 	if err != nil {
 		return err
 	}
-	for damage, index := range corrupt {
+	for corruption, index := range corrupt {
 		isCovered, err := covers(logs, newestIntact, index)
 		if err != nil || !isCovered {
-			return errors.Join(err, damage)
+			return errors.Join(err, corruption)
 		}
-		if err := os.RemoveAll(damage.What); err != nil { // the snapshot's directory
+		if err := os.RemoveAll(corruption.What); err != nil { // the snapshot's directory
 			return err
 		}
 	}
@@ -79,24 +79,24 @@ func VerifySnapshots(dir string, logs raft.LogStore) error {
 }
 
 // verifyEachSnapshot returns the index of the newest intact snapshot, and that of each corrupt one.
-func verifyEachSnapshot(dir string) (newestIntact uint64, corrupt map[*DamagedError]uint64, err error) {
+func verifyEachSnapshot(dir string) (newestIntact uint64, corrupt map[*CorruptionError]uint64, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return 0, nil, err
 	}
-	corrupt = map[*DamagedError]uint64{}
+	corrupt = map[*CorruptionError]uint64{}
 	for _, entry := range entries {
 		at, isSnapshot := parseSnapshotName(entry.Name())
 		if !isSnapshot || !entry.IsDir() {
 			continue
 		}
 		err := verifySnapshot(filepath.Join(dir, entry.Name()), at)
-		damage, isCorrupt := errors.AsType[*DamagedError](err)
+		corruption, isCorrupt := errors.AsType[*CorruptionError](err)
 		switch {
 		case err == nil:
 			newestIntact = max(newestIntact, at.index)
 		case isCorrupt:
-			corrupt[damage] = at.index
+			corrupt[corruption] = at.index
 		default:
 			return 0, nil, err
 		}
@@ -130,7 +130,7 @@ func covers(logs raft.LogStore, snapshotIndex, index uint64) (bool, error) {
 func verifySnapshot(dir string, at position) error {
 	text, err := os.ReadFile(filepath.Join(dir, snapshotMetadata))
 	if errors.Is(err, fs.ErrNotExist) {
-		return &DamagedError{dir, "missing snapshot metadata"}
+		return &CorruptionError{dir, "missing snapshot metadata"}
 	}
 	if err != nil {
 		return err
@@ -143,16 +143,16 @@ func verifySnapshot(dir string, at position) error {
 	case err != nil:
 		return err
 	case string(sum) != string(sumOfMetadata(text)):
-		return &DamagedError{dir, "snapshot metadata checksum mismatch"}
+		return &CorruptionError{dir, "snapshot metadata checksum mismatch"}
 	}
 	var meta raft.SnapshotMeta
 	if err := json.Unmarshal(text, &meta); err != nil {
-		return &DamagedError{dir, "cannot parse snapshot metadata: " + err.Error()}
+		return &CorruptionError{dir, "cannot parse snapshot metadata: " + err.Error()}
 	}
 	matchesName := meta.ID == filepath.Base(dir) && meta.Index == at.index && meta.Term == at.term
 	isUsable := meta.Version == raft.SnapshotVersionMax && len(meta.Configuration.Servers) > 0
 	if !matchesName || !isUsable {
-		return &DamagedError{dir, "metadata does not match the snapshot"}
+		return &CorruptionError{dir, "metadata does not match the snapshot"}
 	}
 	return nil
 }

@@ -112,7 +112,7 @@ func TestCorruptSnapshotMetadataIsDetected(t *testing.T) {
 			require.Equal(t, c.raftAccepts, list[0].Index != 10, "fault reproduced")
 
 			compacted := logFrom(t, 21, 25)
-			var damaged *DamagedError
+			var damaged *CorruptionError
 			require.ErrorAs(t, VerifySnapshots(dir, compacted), &damaged)
 			require.ErrorAs(t, VerifySnapshots(dir, raft.NewInmemStore()), &damaged)
 			require.Equal(t, newestDir, damaged.What)
@@ -141,7 +141,7 @@ func TestMissingMetadataIsAnErrorOnlyForNewestSnapshot(t *testing.T) {
 	require.NoDirExists(t, older)
 
 	require.NoError(t, os.Remove(filepath.Join(newestDir, snapshotMetadata)))
-	var damaged *DamagedError
+	var damaged *CorruptionError
 	require.ErrorAs(t, VerifySnapshots(dir, raft.NewInmemStore()), &damaged)
 }
 
@@ -162,7 +162,7 @@ func TestListingSnapshotsFailsWhenNewestOneDisappears(t *testing.T) {
 			require.Equal(t, uint64(10), list[0].Index, "fault reproduced")
 			return
 		}
-		var damaged *DamagedError
+		var damaged *CorruptionError
 		require.ErrorAs(t, err, &damaged)
 	})
 }

@@ -160,7 +160,7 @@ func (s guardedSnapshots) List() ([]*raft.SnapshotMeta, error) {
 	newest := s.guard.NewestIndex()
 	list, err := s.SnapshotStore.List()
 	if err == nil && len(list) > 0 && list[0].Index < newest {
-		return nil, &DamagedError{fmt.Sprintf("the snapshot at %d", newest), "missing from the snapshot store"}
+		return nil, &CorruptionError{fmt.Sprintf("the snapshot at %d", newest), "missing from the snapshot store"}
 	}
 	return list, err
 }

@@ -33,7 +33,7 @@ const (
 func OpenBolt(path string) (store *raftboltdb.BoltStore, err error) {
 	defer func() { // bbolt panics on corruption that VerifyBolt missed
 		if r := recover(); r != nil {
-			err = &DamagedError{path, fmt.Sprint(r)}
+			err = &CorruptionError{path, fmt.Sprint(r)}
 		}
 	}()
 	if err := durable.RewriteBoltHead(path, boltTimeout); err != nil {

@@ -55,7 +55,7 @@ type Transport struct {
 
 	closeOnce sync.Once
 	closed    chan struct{} // closed by Close
-	refusing  chan struct{} // closed by Refuse
+	rejecting chan struct{} // closed by Refuse
 }
 
 // NewTransport wraps a node's transport. The self argument is that node's ID.
@@ -69,7 +69,7 @@ func NewTransport(inner Inner, self raft.ServerID) *Transport {
 		campaigns:   make(chan campaign),
 		released:    make(chan raft.RPC),
 		closed:      make(chan struct{}),
-		refusing:    make(chan struct{}),
+		rejecting:   make(chan struct{}),
 	}
 	t.announcer = newAnnouncer(t)
 	return t

@@ -54,7 +54,7 @@ func CreateWAL(dir string) (*WAL, error) {
 	return OpenWAL(dir)
 }
 
-// OpenWAL opens the log in dir. It returns a *DamagedError if any of its files is missing or
+// OpenWAL opens the log in dir. It returns a *CorruptionError if any of its files is missing or
 // corrupt.
 func OpenWAL(dir string) (*WAL, error) { return OpenTrackedWAL(dir, nil) }
 
@@ -77,7 +77,7 @@ func OpenTrackedWAL(dir string, files *inventory.Files) (*WAL, error) {
 	}
 	last, err := log.LastIndex()
 	if err == nil && last < end.indexAtOpen {
-		err = &DamagedError{dir, fmt.Sprintf("the log ends at entry %d, but entry %d was stored", last, end.indexAtOpen)}
+		err = &CorruptionError{dir, fmt.Sprintf("the log ends at entry %d, but entry %d was stored", last, end.indexAtOpen)}
 	}
 	if err != nil {
 		return nil, errors.Join(err, log.Close(), end.Close())
@@ -85,15 +85,15 @@ func OpenTrackedWAL(dir string, files *inventory.Files) (*WAL, error) {
 	return &WAL{WAL: log, end: end}, nil
 }
 
-// classifyOpenError converts errors for missing or corrupt files into a *DamagedError. Errors that
+// classifyOpenError converts errors for missing or corrupt files into a *CorruptionError. Errors that
 // may be transient, such as running out of file descriptors, are returned unchanged.
 func classifyOpenError(err error) error {
 	var path *fs.PathError
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && errors.As(err, &path):
-		return &DamagedError{path.Path, "it is missing"}
+		return &CorruptionError{path.Path, "it is missing"}
 	case errors.Is(err, types.ErrCorrupt), errors.Is(err, io.EOF):
-		return &DamagedError{"the log", err.Error()}
+		return &CorruptionError{"the log", err.Error()}
 	}
 	return err
 }

@@ -40,7 +40,7 @@ func openEndMark(dir string) (*endMark, error) {
 	}
 	content, sum, ok := cutSum(b)
 	if !ok || len(content) != 8 || sum != sumOfValue([]byte(endFile), content) {
-		return nil, errors.Join(&DamagedError{f.Name(), "checksum mismatch"}, f.Close())
+		return nil, errors.Join(&CorruptionError{f.Name(), "checksum mismatch"}, f.Close())
 	}
 	return &endMark{f, binary.BigEndian.Uint64(content)}, nil
 }

@@ -69,7 +69,7 @@ func TestWALDoesNotEraseCorruptEntries(t *testing.T) {
 				return before
 			})
 			_, _, err = readWAL(dir)
-			require.ErrorAs(t, err, new(*DamagedError))
+			require.ErrorAs(t, err, new(*CorruptionError))
 			after, err := os.ReadFile(file)
 			require.NoError(t, err)
 			require.True(t, bytes.HasPrefix(after, before))

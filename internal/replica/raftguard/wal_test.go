@@ -199,7 +199,7 @@ func TestG6WALBitFlipsAreDetected(t *testing.T) {
 			first, last, err := readWAL(dir)
 			if err != nil {
 				detected[name]++
-				require.ErrorAs(t, err, new(*DamagedError), "%s, byte %d bit %d: %v", name, at, bit, err)
+				require.ErrorAs(t, err, new(*CorruptionError), "%s, byte %d bit %d: %v", name, at, bit, err)
 			} else {
 				require.Equal(t, []uint64{1, 300}, []uint64{first, last}, "%s, byte %d bit %d", name, at, bit)
 			}
@@ -224,9 +224,9 @@ func TestG2MissingOrTruncatedWALFilesAreDetected(t *testing.T) {
 			dir := writeWAL(t, 300)
 			require.NoError(t, damage(filepath.Join(dir, name)))
 			_, _, err := readWAL(dir)
-			require.ErrorAs(t, err, new(*DamagedError), "%s %s", name, what)
+			require.ErrorAs(t, err, new(*CorruptionError), "%s %s", name, what)
 		}
 	}
 	_, err := OpenWAL(filepath.Join(t.TempDir(), "nothing"))
-	require.ErrorAs(t, err, new(*DamagedError))
+	require.ErrorAs(t, err, new(*CorruptionError))
 }

@@ -155,7 +155,7 @@ func ExplainCorruption(err error) error {
 	if _, explained := errors.AsType[*replica.UnrecoverableError](err); explained {
 		return err
 	}
-	var corrupt *raftguard.DamagedError
+	var corrupt *raftguard.CorruptionError
 	if errors.As(err, &corrupt) || errors.Is(err, inbox.ErrArchiveCorrupt) {
 		return replica.Unrecoverable("%w; %s", err, replica.CorruptionAdvice)
 	}

@@ -35,7 +35,7 @@ type diskSurvey struct {
 	nextTransfer, nextSlowTransfer time.Time
 
 	polls   sync.WaitGroup
-	asked   map[string]bool // the members whose response is outstanding
+	queried map[string]bool // the members whose response is outstanding
 	replies chan diskReply
 }
 
@@ -46,7 +46,7 @@ type Poll func(context.Context, *kvoncev1.Member) *kvoncev1.StatusResponse
 // status.
 func (m *DiskMonitor) SurveyVoters(ctx context.Context, self func() *kvoncev1.StatusResponse, poll Poll) {
 	d := &diskSurvey{replica: m.replica, poll: poll, disks: m,
-		reports: map[string]diskReport{}, asked: map[string]bool{}, replies: make(chan diskReply)}
+		reports: map[string]diskReport{}, queried: map[string]bool{}, replies: make(chan diskReply)}
 	defer d.polls.Wait()
 	m.RepeatWhileFilling(ctx, func() { d.check(ctx, self()) })
 }
@@ -72,7 +72,7 @@ func reportsFullDisk(s *kvoncev1.StatusResponse) bool { return warns(s, diskFull
 func (d *diskSurvey) check(ctx context.Context, self *kvoncev1.StatusResponse) {
 	self.Members = slices.DeleteFunc(self.Members, func(m *kvoncev1.Member) bool { return !m.GetVoter() })
 	d.reports[self.GetNodeId()] = diskReport{self, time.Now()}
-	d.ask(ctx, self)
+	d.query(ctx, self)
 	d.collect(ctx)
 	maps.DeleteFunc(d.reports, func(_ string, r diskReport) bool { return time.Since(r.at) >= diskReportAge })
 	d.checkFiles(self.GetMembers())
@@ -106,14 +106,14 @@ func (d *diskSurvey) partition(voters []*kvoncev1.Member, problem func(*kvoncev1
 	return ids, others
 }
 
-// ask requests the status of each other member separately, so that one that does not respond does
+// query requests the status of each other member separately, so that one that does not respond does
 // not delay the news of the others.
-func (d *diskSurvey) ask(ctx context.Context, self *kvoncev1.StatusResponse) {
+func (d *diskSurvey) query(ctx context.Context, self *kvoncev1.StatusResponse) {
 	for _, m := range self.GetMembers() {
-		if m.GetId() == self.GetNodeId() || d.asked[m.GetId()] {
+		if m.GetId() == self.GetNodeId() || d.queried[m.GetId()] {
 			continue
 		}
-		d.asked[m.GetId()] = true
+		d.queried[m.GetId()] = true
 		d.polls.Go(func() {
 			select {
 			case d.replies <- diskReply{m.GetId(), d.poll(ctx, m)}:
@@ -125,10 +125,10 @@ func (d *diskSurvey) ask(ctx context.Context, self *kvoncev1.StatusResponse) {
 
 // collect records the responses that arrive within diskPollWait.
 func (d *diskSurvey) collect(ctx context.Context) {
-	for timeout := time.After(diskPollWait); len(d.asked) > 0; {
+	for timeout := time.After(diskPollWait); len(d.queried) > 0; {
 		select {
 		case r := <-d.replies:
-			if delete(d.asked, r.id); r.status.GetRole() != "" {
+			if delete(d.queried, r.id); r.status.GetRole() != "" {
 				d.reports[r.status.GetNodeId()] = diskReport{r.status, time.Now()}
 			}
 		case <-timeout:

@@ -34,7 +34,7 @@ func steadyInbox(limit uint64, retention time.Duration, diskFree uint64) func(ui
 	}
 }
 
-func TestForecastSaysWhenAResourceIsFull(t *testing.T) {
+func TestForecastReportsWhenAResourceIsFull(t *testing.T) {
 	const twoWeeks = 14 * 24 * time.Hour
 	for _, c := range []struct {
 		after time.Duration

@@ -58,7 +58,7 @@ func TestPeerServiceRejectsOtherClusters(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, conn.Close())
 		} else {
-			var refused *transport.RefusedError
+			var refused *transport.RejectedError
 			require.ErrorAs(t, err, &refused)
 			require.False(t, refused.Local)
 			require.Contains(t, refused.Reason, reason)

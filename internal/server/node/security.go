@@ -18,7 +18,7 @@ const securityCheckInterval = time.Second
 // ran.
 func (n *Node) loadProtection() error {
 	err := n.protection.Load()
-	if errors.Is(err, protection.ErrDamaged) {
+	if errors.Is(err, protection.ErrCorrupt) {
 		return replica.Unrecoverable("%w; delete it so that it is rebuilt from the log, and block untrusted clients until the node is ready", err)
 	}
 	return err

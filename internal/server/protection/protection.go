@@ -22,8 +22,8 @@ import (
 // retryMs is the delay, in milliseconds, before retrying a failed write to the policy file.
 const retryMs = 10_000
 
-// ErrDamaged means that the policy file is corrupt.
-var ErrDamaged = errors.New("file is corrupt")
+// ErrCorrupt means that the policy file is corrupt.
+var ErrCorrupt = errors.New("file is corrupt")
 
 // Policy holds the access rules and security settings of a replicated state.
 type Policy struct {
@@ -71,7 +71,7 @@ func (k *Keeper) Policy() Policy {
 	return *k.newest.Load()
 }
 
-// Load reads the file if it exists. It returns ErrDamaged or an I/O error on failure.
+// Load reads the file if it exists. It returns ErrCorrupt or an I/O error on failure.
 func (k *Keeper) Load() error {
 	b, err := os.ReadFile(k.file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -82,7 +82,7 @@ func (k *Keeper) Load() error {
 	}
 	p, ok := decode(b)
 	if !ok {
-		return fmt.Errorf("%s: %w", k.file, ErrDamaged)
+		return fmt.Errorf("%s: %w", k.file, ErrCorrupt)
 	}
 	k.newest.Store(&p)
 	return nil

@@ -54,7 +54,7 @@ func TestLoadDetectsCorruption(t *testing.T) {
 		flipped[i] ^= 1
 		for _, corrupt := range [][]byte{whole[:i], flipped} {
 			require.NoError(t, os.WriteFile(file, corrupt, 0o600))
-			require.ErrorIs(t, NewKeeper(file).Load(), ErrDamaged)
+			require.ErrorIs(t, NewKeeper(file).Load(), ErrCorrupt)
 		}
 	}
 }

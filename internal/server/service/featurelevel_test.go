@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func TestCommandOfALaterFeatureLevelIsRefused(t *testing.T) {
+func TestCommandOfALaterFeatureLevelIsRejected(t *testing.T) {
 	Run(t, 1, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
 		s := c.Leader().Service

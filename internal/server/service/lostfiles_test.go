@@ -38,7 +38,7 @@ func TestWorkerKeepsItsMessageWhileFilesAreLost(t *testing.T) {
 }
 
 // Each RPC that got no response would hold a file descriptor until the node exits.
-func TestHaltedNodeRefusesRPCs(t *testing.T) {
+func TestHaltedNodeRejectsRPCs(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		l := c.Leader()
 		m := c.Others(l)[0]

@@ -36,7 +36,7 @@ func (q *requestHandler) read(creds access.Credentials, m *kvoncev1.Read, reply 
 		return nil
 	}
 	if isSmallRead(m) && q.replica.Leads() != nil {
-		reply = q.askLeaderIfLate(creds, m, reply)
+		reply = q.queryLeaderIfLate(creds, m, reply)
 	}
 	q.replica.Read(func(view *fsm.State, err error) {
 		if err == nil && !view.CanServe() {

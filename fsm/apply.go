@@ -81,7 +81,7 @@ func (s *State) applyKeepalivesAndItems(entry *Entry) []Result {
 		state:   s,
 		at:      registry.LogPosition{Time: s.time, Index: s.index, Term: s.term},
 		limits:  s.settings.limits(),
-		results: make([]Result, 0, entry.Results()),
+		results: make([]Result, 0, entry.resultCount()),
 	}
 	for i := range entry.Keepalives {
 		a.keepalive(&entry.Keepalives[i])
@@ -156,7 +156,7 @@ func (a *applier) item(item *Item) {
 	case item.Kind == ItemGroup:
 		a.group(&item.Group)
 	case item.Kind == ItemRegister,
-		item.Kind == ItemRegisterAs && a.state.Level() >= OperatorLevel:
+		item.Kind == ItemRegisterAs && a.state.Level() >= operatorLevel:
 		a.add(a.state.clients.Register(a.at, a.limits, item.Register))
 	case item.Kind == ItemClose:
 		a.close(&item.Close)

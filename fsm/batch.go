@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// BatchLevel is the feature level that adds [ProcessBatch].
-	BatchLevel = 5
+	// batchLevel is the feature level that adds [ProcessBatch].
+	batchLevel = 5
 	// leaseBatchLevel is the feature level from which a batch may also hold [inbox.Begin] and
 	// [inbox.Complete] calls.
 	leaseBatchLevel = 8

@@ -56,7 +56,7 @@ func countRun(a *Response) (n int) {
 func TestBatchEqualsItsCallsSentSingly(t *testing.T) {
 	slow.Property(t)
 	rapid.Check(t, func(rt *rapid.T) {
-		a, b := worldAt(t, BatchLevel, Change{InboxRecords, 4}), worldAt(t, BatchLevel, Change{InboxRecords, 4})
+		a, b := worldAt(t, batchLevel, Change{InboxRecords, 4}), worldAt(t, batchLevel, Change{InboxRecords, 4})
 		for range 3 {
 			calls, singly := drawCalls(rt), &Entry{}
 			var want [][]byte
@@ -77,7 +77,7 @@ func TestBatchEqualsItsCallsSentSingly(t *testing.T) {
 
 // Calls share a workspace. Whatever outlives a call must survive the calls after it.
 func TestLaterCallsDoNotOverwriteEarlierResponses(t *testing.T) {
-	w, plain := worldAt(t, BatchLevel), worldAt(t, BatchLevel)
+	w, plain := worldAt(t, batchLevel), worldAt(t, batchLevel)
 	var calls []*Command
 	var txns Entry
 	for i, size := range []int{workspaceOps, 1, 0, workspaceOps + 1, 2, workspaceOps} {
@@ -118,7 +118,7 @@ func TestBatchSkipsAnEntityBehindAMessageThatNeedsARetry(t *testing.T) {
 		"in progress": {event("leased", "e", 5), true}, "processed": {event("first", "e", 5), false},
 		"duplicate": {event("done", "e", 2), false}, "stale": {event("first", "e", 1), false}, "conflict": {conflicting, false},
 	} {
-		w := worldAt(t, BatchLevel)
+		w := worldAt(t, batchLevel)
 		w.run(event("done", "e", 2))
 		w.run(message(messageCall(inbox.Begin, "leased", "x")))
 		a := w.run(batchOf(test.first, event("next", "e", 6, put("next", "ran")), event("other", "f", 1, put("other", "ran"))))
@@ -129,7 +129,7 @@ func TestBatchSkipsAnEntityBehindAMessageThatNeedsARetry(t *testing.T) {
 }
 
 func TestBatchReportsEveryCommittedMessageAtTheResponseQuotas(t *testing.T) {
-	w := worldAt(t, BatchLevel, Change{ClientAnswerBytes, 64 * kib}, Change{TotalAnswerBytes, mib})
+	w := worldAt(t, batchLevel, Change{ClientAnswerBytes, 64 * kib}, Change{TotalAnswerBytes, mib})
 	w.run(opCommand(put("large", strings.Repeat("x", 900))))
 	read := Op{Kind: Get, Key: []byte("large")}
 	reported, rejected := countRun(w.run(countingBatch("unregistered", 100, read))), 0
@@ -154,7 +154,7 @@ func TestBatchReportsEveryCommittedMessageAtTheResponseQuotas(t *testing.T) {
 }
 
 func TestBatchesStayWithinTheEntrysResponseBudget(t *testing.T) {
-	w := worldAt(t, BatchLevel)
+	w := worldAt(t, batchLevel)
 	w.run(opCommand(put("large", strings.Repeat("x", 200*kib))))
 	e, reported, size := &Entry{}, 0, 0
 	for i := range 100 {
@@ -168,7 +168,7 @@ func TestBatchesStayWithinTheEntrysResponseBudget(t *testing.T) {
 }
 
 func TestBatchStopsBeforeItsResponseExceeds256KiB(t *testing.T) {
-	w := worldAt(t, BatchLevel)
+	w := worldAt(t, batchLevel)
 	w.run(opCommand(put("large", strings.Repeat("x", 25*kib))))
 	read := Op{Kind: Get, Key: []byte("large")}
 	require.Equal(t, 10, countRun(w.run(countingBatch("unregistered", 20, read))))
@@ -181,7 +181,7 @@ func TestBatchStopsOnceItHasHandledManyLargeValues(t *testing.T) {
 	read := Op{Kind: Get, Key: key}
 	// The messages that read all fail, so every response is small.
 	for _, ops := range [][]Op{{{Kind: Append, Key: key, Value: []byte("x")}}, {read}, {read, increment("large", 1)}} {
-		w := worldAt(t, BatchLevel, Change{InboxResultBytes, 64 * kib})
+		w := worldAt(t, batchLevel, Change{InboxResultBytes, 64 * kib})
 		w.run(opCommand(put("large", strings.Repeat("x", mib/2))))
 		for round := range 2 {
 			a := w.run(countingBatch(round, 50, ops...))

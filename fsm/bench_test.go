@@ -36,7 +36,7 @@ func mustApply(tb testing.TB, s *State, e *Entry) []Result {
 	tb.Helper()
 	results, err := s.Apply(s.index+1, 1, e.Encode(nil))
 	require.NoError(tb, err)
-	require.Len(tb, results, e.Results())
+	require.Len(tb, results, e.resultCount())
 	for _, r := range results {
 		if r.decoded != nil {
 			require.Equal(tb, r.Bytes, r.decoded.Encode(), "the first response must equal the stored response")

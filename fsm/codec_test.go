@@ -91,7 +91,7 @@ func TestEntryEncodingRoundTrips(t *testing.T) {
 	got, err := DecodeEntry(e.Encode(nil))
 	require.NoError(t, err)
 	require.Equal(t, e, got)
-	require.Equal(t, e.Results(), 12)
+	require.Equal(t, e.resultCount(), 12)
 	_, err = DecodeEntry(append([]byte{raiseLevelVersion + 1}, e.Encode(nil)[1:]...))
 	require.ErrorIs(t, err, errVersion)
 }
@@ -200,7 +200,7 @@ func FuzzDecodeEntry(f *testing.F) {
 		s := stateWithLowLimits(t)
 		results, err := s.Apply(s.index+1, 1, b)
 		if err == nil {
-			require.Len(t, results, e.Results())
+			require.Len(t, results, e.resultCount())
 			require.Equal(t, s.Digest(), restored(t, snapshotOf(t, s)).Digest())
 		}
 	})

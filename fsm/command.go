@@ -18,8 +18,8 @@ const (
 	MaxSaltBytes = 16
 	// MaxReceivedRanges is the maximum number of response ranges that a request can acknowledge.
 	MaxReceivedRanges = 64
-	// MaxKeyTTL is the maximum TTL of a key in milliseconds (100 years).
-	MaxKeyTTL = 100 * 365 * 24 * hour
+	// maxKeyTTL is the maximum TTL of a key in milliseconds (100 years).
+	maxKeyTTL = 100 * 365 * 24 * hour
 	// maxListLen is the maximum length of any list in a command. It is enforced during decoding,
 	// before the configured limit is checked.
 	maxListLen = 1 << 16

@@ -69,7 +69,7 @@ func TestFailedCommandsHaveNoEffect(t *testing.T) {
 		{"overflow", opCommand(increment("max", 1)), Overflow, 0},
 		{"overflow below", opCommand(increment("min", -1)), Overflow, 0},
 		{"overflow from 0", &Command{Kind: Transaction, Txn: Txn{Then: []Op{increment("z", math.MinInt64), increment("z", -1)}}}, Overflow, 0},
-		{"long ttl", opCommand(Op{Kind: Put, Key: []byte("a"), TTL: MaxKeyTTL + 1}), InvalidCommand, MaxKeyTTL},
+		{"long ttl", opCommand(Op{Kind: Put, Key: []byte("a"), TTL: maxKeyTTL + 1}), InvalidCommand, maxKeyTTL},
 		{"large txn", &Command{Kind: Transaction, Txn: many}, TxnTooLarge, 2},
 		{"large command", opCommand(put("a", strings.Repeat("v", 2000))), CommandTooLarge, 1024},
 		{"setting out of range", &Command{Kind: SetSettings, Changes: []Change{{MaxTxnOps, 0}}}, InvalidSetting, 0},

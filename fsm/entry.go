@@ -120,8 +120,8 @@ type Node struct {
 
 const maxLabelBytes = 1024 // limit on a name, address or version string
 
-// Results returns the number of results that [State.Apply] produces for the entry.
-func (e *Entry) Results() int {
+// resultCount returns the number of results that [State.Apply] produces for the entry.
+func (e *Entry) resultCount() int {
 	n := len(e.Keepalives)
 	for i := range e.Items {
 		if e.Items[i].Kind == ItemGroup {

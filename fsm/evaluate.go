@@ -41,7 +41,7 @@ func (e *evaluation) Fingerprint() registry.Fingerprint {
 // Evaluate returns. An inbox call that records a failure counts as applied.
 func (e *evaluation) Evaluate() (registry.Outcome, []byte) {
 	s := e.state
-	if isBatch(e.command) && s.Level() >= BatchLevel {
+	if isBatch(e.command) && s.Level() >= batchLevel {
 		return e.evaluateBatch()
 	}
 	response := s.decodeAndRun(e.command)
@@ -373,8 +373,8 @@ func (o *OpResult) setKey(r *record, now uint64) {
 }
 
 func (s *State) put(op *Op, key string, old *record, out *OpResult) *Response {
-	if op.TTL > MaxKeyTTL {
-		return failed(InvalidCommand, MaxKeyTTL, "ttl_ms")
+	if op.TTL > maxKeyTTL {
+		return failed(InvalidCommand, maxKeyTTL, "ttl_ms")
 	}
 	var deadline uint64
 	if op.TTL > 0 {

@@ -72,10 +72,10 @@ func (s *State) dueToken() (expiringItem, bool) {
 func (s *State) scaledBudget(e *Entry) uint64 {
 	const messagesPerBudget, maxBudget = 100, 100_000
 	var messages uint64
-	if s.Level() >= BatchLevel {
+	if s.Level() >= batchLevel {
 		e.forEachInboxCall(atLevel(s.Level()), func([]byte) { messages++ })
 	}
-	if s.Level() >= ImportLevel {
+	if s.Level() >= importLevel {
 		e.forEachImportedItem(func([]byte) { messages++ })
 	}
 	return min(s.settings[RemovalsPerEntry]*(1+messages/messagesPerBudget), maxBudget)

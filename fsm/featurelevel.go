@@ -98,19 +98,19 @@ func (k Kind) minLevel() atLevel {
 		return refreshLevel
 	}
 	if k == ImportItems {
-		return ImportLevel
+		return importLevel
 	}
 	if k == ProcessBatch {
-		return BatchLevel
+		return batchLevel
 	}
 	if k == ExpireClients || k == ResetClockMark {
-		return OperatorLevel
+		return operatorLevel
 	}
 	if k >= Kind(inbox.Release) && k <= Kind(inbox.ResumeAll) {
 		return retryLevel
 	}
 	if k >= Kind(inbox.Stop) && k <= Kind(inbox.RetryCorrected) {
-		return StopLevel
+		return stopLevel
 	}
 	if k >= PutEphemeral && k <= CheckLock {
 		return ephemeralLevel

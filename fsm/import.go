@@ -6,8 +6,8 @@ import (
 	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
-// ImportLevel is the feature level that adds [ImportItems].
-const ImportLevel = 6
+// importLevel is the feature level that adds [ImportItems].
+const importLevel = 6
 
 func isImport(command []byte) bool { return len(command) > 0 && Kind(command[0]) == ImportItems }
 

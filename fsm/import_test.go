@@ -27,7 +27,7 @@ func TestImportNeedsLevel6AndNoRegistration(t *testing.T) {
 // Below level 6, an import is an unknown command, whose items must not count.
 func TestImportedItemsEnlargeTheRemovalBudgetFromLevel6(t *testing.T) {
 	command := &Command{Kind: ImportItems, Calls: slices.Repeat([][]byte{importedKey("m", nil)}, 250)}
-	for level, removed := range map[uint64]uint64{ImportLevel - 1: 2, ImportLevel: 6} {
+	for level, removed := range map[uint64]uint64{importLevel - 1: 2, importLevel: 6} {
 		w := worldAt(t, level, Change{RemovalsPerEntry, 2})
 		backlogs["keys"](w)
 		w.time += second
@@ -38,7 +38,7 @@ func TestImportedItemsEnlargeTheRemovalBudgetFromLevel6(t *testing.T) {
 
 func TestImportDecidesEachItemSeparately(t *testing.T) {
 	w := newWorld(t, Change{InboxRecords, 2})
-	w.apply(&Entry{NewLevel: ImportLevel})
+	w.apply(&Entry{NewLevel: importLevel})
 	a := w.run(&Command{Kind: ImportItems, Calls: [][]byte{importedKey("m", nil), importedKey("m", nil), {1}, importedKey("", nil),
 		importedKey("n", failed(Overflow, 0, "").Encode()), importedKey("n", (&Response{}).Encode()), importedKey("o", nil)}})
 	for i, want := range []inbox.ImportStatus{inbox.Imported, inbox.ImportFound, inbox.ImportInvalid, inbox.ImportInvalid,

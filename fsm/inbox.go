@@ -9,9 +9,9 @@ import (
 // [inbox.Release] to [inbox.ResumeAll].
 const retryLevel = 3
 
-// StopLevel is the feature level that adds [inbox.Stop], [inbox.Unstop], [inbox.RetryCorrected],
+// stopLevel is the feature level that adds [inbox.Stop], [inbox.Unstop], [inbox.RetryCorrected],
 // versions, and the rules of [inbox.Limits.TrackLeases].
-const StopLevel = 4
+const stopLevel = 4
 
 // intentLevel is the feature level that adds [inbox.Call.SequenceUnset], [inbox.Call.ElseBranch]
 // and [inbox.Response.Resolved].
@@ -25,7 +25,7 @@ func callLevel(c *inbox.Call) atLevel {
 		return intentLevel
 	}
 	if c != nil && (c.Alone || c.IfVersion != "") {
-		return StopLevel
+		return stopLevel
 	}
 	return 1
 }
@@ -73,7 +73,7 @@ func (s *State) inboxCall(command *Command, tooLarge bool) *Response {
 func (s *State) inboxLimitsFor(kind Kind) inbox.Limits {
 	limits := s.settings.inboxLimits()
 	limits.TrackFailures = s.Level() >= retryLevel
-	limits.TrackLeases = s.Level() >= StopLevel
+	limits.TrackLeases = s.Level() >= stopLevel
 	if s.exemptFromQuotas(kind) {
 		limits.LiftQuotas()
 	} else {

@@ -47,7 +47,7 @@ func TestStopsAndConditionsAreUnknownBelowLevel4(t *testing.T) {
 // Cluster time can stand still, so only the log index tells the two dead letters apart.
 func TestRecreatedDeadLetterHasAnotherVersion(t *testing.T) {
 	w := newWorld(t)
-	w.apply(&Entry{NewLevel: StopLevel})
+	w.apply(&Entry{NewLevel: stopLevel})
 	w.run(message(messageCall(inbox.Process, "m", "x")))
 	conflict := message(messageCall(inbox.Process, "m", "y"))
 	w.run(conflict)
@@ -61,7 +61,7 @@ func TestRecreatedDeadLetterHasAnotherVersion(t *testing.T) {
 
 func TestStopSurvivesSnapshotAndRestore(t *testing.T) {
 	w := newWorld(t)
-	w.apply(&Entry{NewLevel: StopLevel})
+	w.apply(&Entry{NewLevel: stopLevel})
 	process := messageCall(inbox.Process, "m", "x")
 	w.run(message(inbox.Call{Kind: inbox.Stop, Key: process.Key}))
 	w.s = restored(t, snapshotOf(t, w.s))

@@ -49,10 +49,10 @@ func (w *transcript) recordRefreshes() {
 	w.recordExpiringPut("extended", second)
 	w.recordExpiringPut("shortened", hour)
 	w.expect(InvalidCommand, nil, txn(nil, refresh("extended", 0)))
-	w.expect(InvalidCommand, nil, txn(nil, refresh("extended", MaxKeyTTL+1)))
+	w.expect(InvalidCommand, nil, txn(nil, refresh("extended", maxKeyTTL+1)))
 
 	revision := w.s.Revision()
-	renewals := txn(nil, refresh("extended", MaxKeyTTL), refresh("shortened", 300), refresh("permanent", hour),
+	renewals := txn(nil, refresh("extended", maxKeyTTL), refresh("shortened", 300), refresh("permanent", hour),
 		refresh("missing", hour))
 	require.Equal(w.t, []OpResult{{Number: 1}, {Number: 1}, {Number: 1}, {}}, w.expect(NoFailure, nil, renewals).Ops)
 	require.Equal(w.t, revision, w.s.Revision())

@@ -10,9 +10,9 @@ import (
 // This file holds the remedies for a full client registry and a wrong clock, and the rules that
 // keep every remedy usable while a quota is exhausted.
 const (
-	// OperatorLevel is the feature level that adds [ItemRegisterAs], [ExpireClients],
+	// operatorLevel is the feature level that adds [ItemRegisterAs], [ExpireClients],
 	// [ResetClockMark] and the quota exemptions of operators' commands.
-	OperatorLevel = 4
+	operatorLevel = 4
 	// MaxExpireClients is the maximum number of clients that one [ExpireClients] command names.
 	MaxExpireClients = 1000
 	// DetailRegistered accompanies InvalidCommand. It means that the command must be unregistered.
@@ -26,7 +26,7 @@ func (s *State) exemptFromQuotas(k Kind) bool {
 	case SetSettings, SetAccess, Kind(inbox.Resolve), Kind(inbox.Redrive), Kind(inbox.Retry),
 		Kind(inbox.Pause), Kind(inbox.Resume), Kind(inbox.PauseAll), Kind(inbox.ResumeAll),
 		Kind(inbox.Stop), Kind(inbox.Unstop), Kind(inbox.RetryCorrected):
-		return s.Level() >= OperatorLevel
+		return s.Level() >= operatorLevel
 	}
 	return false
 }

@@ -11,7 +11,7 @@ import (
 
 func newOperatorWorld(t testing.TB, changes ...Change) *world {
 	w := newWorld(t)
-	w.apply(&Entry{NewLevel: OperatorLevel})
+	w.apply(&Entry{NewLevel: operatorLevel})
 	require.Equal(t, NoFailure, w.run(&Command{Kind: SetSettings, Changes: changes}).Failure)
 	return w
 }
@@ -34,7 +34,7 @@ func expire(ids ...uint64) *Command { return &Command{Kind: ExpireClients, Clien
 func TestClientSlotsAreCountedPerUserAndInTheReserve(t *testing.T) {
 	w := newWorld(t, Change{MaxClients, 4})
 	old := w.register(1)
-	w.apply(&Entry{NewLevel: OperatorLevel})
+	w.apply(&Entry{NewLevel: operatorLevel})
 	w.run(&Command{Kind: SetSettings, Changes: []Change{{MaxClientsPerUser, 2}}})
 	first := w.registerAs("anna", 0).Client
 	require.Equal(t, "anna", first.User)
@@ -98,6 +98,6 @@ func TestRemediesRequireFeatureLevel4(t *testing.T) {
 	w.run(message(messageCall(inbox.Process, "m", "")))
 	pause := message(inbox.Call{Kind: inbox.Pause, Key: inbox.Key{ConsumerKey: inbox.ConsumerKey{Name: "unseen"}}})
 	require.Equal(t, InboxFailure+Failure(inbox.Full), w.run(pause).Failure)
-	w.apply(&Entry{NewLevel: OperatorLevel})
+	w.apply(&Entry{NewLevel: operatorLevel})
 	require.Equal(t, NoFailure, w.run(pause).Failure)
 }

@@ -19,9 +19,9 @@ const (
 	prefixSeparator = '/'
 )
 
-// DetailPrefix is a value of [Answer.Detail] that accompanies InvalidCommand. It means that the
+// detailPrefix is a value of [Answer.Detail] that accompanies InvalidCommand. It means that the
 // prefix of a PutNext is not valid.
-const DetailPrefix = "prefix"
+const detailPrefix = "prefix"
 
 // IsValidPrefix reports whether PutNext accepts a prefix.
 func IsValidPrefix(prefix []byte) bool { return bytes.HasSuffix(prefix, []byte{prefixSeparator}) }
@@ -36,7 +36,7 @@ func NextKeyRange(prefix []byte) (start, end []byte) {
 // later key would otherwise never see the new one.
 func (s *State) putNext(op *Op, position int, out *OpResult) *Response {
 	if !IsValidPrefix(op.Key) {
-		return failed(InvalidCommand, 0, DetailPrefix)
+		return failed(InvalidCommand, 0, detailPrefix)
 	}
 	revision := s.keys.revision + 1 // that of the pending changes
 	key := fmt.Appendf(nil, nextKeyFormat, op.Key, revision, position)

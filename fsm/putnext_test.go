@@ -154,7 +154,7 @@ func TestBatchRequiresTheLevelOfItsTransactions(t *testing.T) {
 		txn   Txn
 		level uint64
 	}{
-		{Txn{Then: []Op{put("k", "")}}, BatchLevel},
+		{Txn{Then: []Op{put("k", "")}}, batchLevel},
 		{Txn{Then: []Op{refresh("k", hour)}}, refreshLevel},
 		{Txn{Then: []Op{putNext("log/", "")}}, ledgerLevel},
 		{Txn{Else: []Op{putNext("log/", "")}}, ledgerLevel},

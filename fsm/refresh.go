@@ -23,8 +23,8 @@ func (s *State) refresh(o *Op, old *record, out *OpResult) *Response {
 	switch {
 	case o.TTL == 0:
 		return failed(InvalidCommand, 0, "ttl_ms")
-	case o.TTL > MaxKeyTTL:
-		return failed(InvalidCommand, MaxKeyTTL, "ttl_ms")
+	case o.TTL > maxKeyTTL:
+		return failed(InvalidCommand, maxKeyTTL, "ttl_ms")
 	case ownerOf(old.deadline) != 0 || old.inQueue():
 		return failed(InvalidCommand, 0, DetailRefreshOwned)
 	case old.exists():

@@ -150,7 +150,7 @@ func TestOwnedKeysKeepTheirOwnerAndCannotBeRefreshed(t *testing.T) {
 
 func TestRefreshNeedsAValidTTL(t *testing.T) {
 	w := worldWithSession(t, refreshLevel)
-	for _, ttl := range []uint64{0, MaxKeyTTL + 1} {
+	for _, ttl := range []uint64{0, maxKeyTTL + 1} {
 		require.Equal(t, InvalidCommand, w.run(txn(nil, refresh("s", ttl))).Failure)
 	}
 	require.EqualValues(t, second, w.read("s").TTL)

@@ -127,7 +127,7 @@ var settingInfos = [numSettings]SettingInfo{
 // minLevel returns the feature level that introduced the setting.
 func (s Setting) minLevel() atLevel {
 	if s >= MaxClientsPerUser {
-		return OperatorLevel
+		return operatorLevel
 	}
 	if s >= InboxMemoryBytes {
 		return archiveLevel

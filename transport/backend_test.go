@@ -141,7 +141,7 @@ func startServer(t testing.TB, s *Server, lis net.Listener, target string, optio
 		defer cancel()
 		s.GracefulStop(ctx)
 		require.NoError(t, <-served)
-		require.Zero(t, s.Sessions())
+		require.Zero(t, s.sessionCount())
 	})
 	return conn
 }

@@ -54,7 +54,7 @@ func (r sizedResponse) charge() int {
 		parts += 3 + partsOf(one.GetCommand()) // a BatchResponse, its CommandResult and its InboxResult
 	}
 	// The number of parts is capped, so that any single response fits in the backlog.
-	return r.size + responseOverhead + min(parts, MaxParts)*partBytes
+	return r.size + responseOverhead + min(parts, maxParts)*partBytes
 }
 
 // partsOf returns the number of nested messages in a command's result.

@@ -98,7 +98,7 @@ func TestSlowReaderIsDisconnected(t *testing.T) {
 	})
 	stream := s.session(t)
 	blockSender(t, b, stream)
-	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.sessionCount() == 0 }, testTimeout, time.Millisecond)
 	require.EqualValues(t, 1, recvResponses(t, stream, 1)[0].GetTag())
 	frame, err := stream.Recv()
 	if err == nil { // The previous read can unblock the second response before gRPC closes the stream.

@@ -22,7 +22,7 @@ func newClientConns() *clientConns { return &clientConns{conns: make(map[*client
 // add starts tracking a connection. If the server is draining, the connection is closed
 // immediately, because the client cannot have sent a request yet.
 func (p *clientConns) add(c *budget.Conn) *clientConn {
-	_ = BoundSilence(c.Conn, StallTimeout) // If this call fails, a dead client is still detected, only later.
+	_ = BoundSilence(c.Conn, stallTimeout) // If this call fails, a dead client is still detected, only later.
 	cc := &clientConn{Conn: c, conns: p, budget: newMemoryBudget()}
 	p.mu.Lock()
 	p.conns[cc] = struct{}{}

@@ -20,7 +20,7 @@
 // sends its unresolved requests again. The client registry makes that safe.
 //
 // Each connection has a memory budget, so that a slow or faulty client cannot exhaust the node. At
-// a limit such as [MaxInFlight], the session stops reading, and flow control slows the client.
+// a limit such as [maxInFlight], the session stops reading, and flow control slows the client.
 // The file limits.go lists the limits.
 //
 // # The Raft port

@@ -12,8 +12,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// HandshakeTimeout bounds the handshake of an accepted connection or a probe.
-const HandshakeTimeout = 5 * time.Second
+// handshakeTimeout bounds the handshake of an accepted connection or a probe.
+const handshakeTimeout = 5 * time.Second
 
 // Hellos supplies the local node's identity and validates peers during handshakes. Its methods must
 // be safe for concurrent use and must not block on I/O.

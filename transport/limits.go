@@ -9,67 +9,67 @@ const (
 	// check the size before sending.
 	MaxMessageBytes = 32 << 20
 
-	// MaxInFlight limits the number of requests in flight per session. A request is in flight until
+	// maxInFlight limits the number of requests in flight per session. A request is in flight until
 	// its response has been passed to gRPC. At the limit, the session stops reading and flow
 	// control applies backpressure.
-	MaxInFlight = 4096
+	maxInFlight = 4096
 
-	// MaxOutboxBytes is the total size of queued responses at which a session stops reading.
-	MaxOutboxBytes = 8 << 20
+	// maxOutboxBytes is the total size of queued responses at which a session stops reading.
+	maxOutboxBytes = 8 << 20
 
 	// MaxHeldBytes limits the total size of a connection's queued responses. This second limit is
 	// needed because the responses to requests that were already accepted can exceed
-	// MaxOutboxBytes. Above the limit, a read fails with BUSY, and any other response causes its
+	// maxOutboxBytes. Above the limit, a read fails with BUSY, and any other response causes its
 	// session or call to be closed. Responses of up to 256 bytes may exceed the limit by 8 MiB in
 	// total.
 	MaxHeldBytes = 2 * MaxMessageBytes
 
-	// FrameBytes limits the size of a frame that holds several responses. A response above this
+	// frameBytes limits the size of a frame that holds several responses. A response above this
 	// size gets its own frame.
-	FrameBytes = 1 << 20
+	frameBytes = 1 << 20
 
-	// HelloTimeout is how long a session waits for the client's Hello.
-	HelloTimeout = 10 * time.Second
+	// helloTimeout is how long a session waits for the client's Hello.
+	helloTimeout = 10 * time.Second
 
 	// SaveStallTimeout is how long a client may pause while reading a backup. A backup in progress
 	// pins state in memory.
 	SaveStallTimeout = 2 * time.Minute
 
-	// StallTimeout is how long a client may pause reading. After this time, the server closes the
+	// stallTimeout is how long a client may pause reading. After this time, the server closes the
 	// client's session if its queue is full. The server also closes the connection if its memory
 	// budget is exhausted or its socket cannot send.
-	StallTimeout = 30 * time.Second
+	stallTimeout = 30 * time.Second
 
-	// ConnectionTimeout bounds connection setup, including the HTTP/2 handshake. It restarts after
+	// connectionTimeout bounds connection setup, including the HTTP/2 handshake. It restarts after
 	// a TLS handshake has waited in the node's queue.
-	ConnectionTimeout = 5 * time.Second
+	connectionTimeout = 5 * time.Second
 
 	// DefaultMaxConnections is the default for ServerOptions.MaxConnections.
 	DefaultMaxConnections = 10_000
 
-	// MaxStreams limits the concurrent streams and calls per connection. Clients queue any
+	// maxStreams limits the concurrent streams and calls per connection. Clients queue any
 	// additional streams and calls.
-	MaxStreams = 1024
+	maxStreams = 1024
 
-	// MaxHeaderBytes limits the size of the headers of a stream or call. gRPC clients also enforce
+	// maxHeaderBytes limits the size of the headers of a stream or call. gRPC clients also enforce
 	// this limit.
-	MaxHeaderBytes = 16 << 10
+	maxHeaderBytes = 16 << 10
 
-	// FrameTimeout limits the time to receive one message, and is extended by 1 second per 64 KiB.
+	// frameTimeout limits the time to receive one message, and is extended by 1 second per 64 KiB.
 	// When the time is exceeded, the stream or call fails with DeadlineExceeded.
-	FrameTimeout = 30 * time.Second
+	frameTimeout = 30 * time.Second
 
-	// MaxParts limits the number of parts (nested messages and strings) in a request. A transaction
+	// maxParts limits the number of parts (nested messages and strings) in a request. A transaction
 	// operation has two parts. Above the limit, a session responds with REQUEST_TOO_LARGE, and a
 	// call fails with ResourceExhausted.
-	MaxParts = 1 << 17
+	maxParts = 1 << 17
 
-	// MaxConnectionBytes is a connection's memory budget for pending requests and unread responses.
-	MaxConnectionBytes = smallBytes + largeBytes + MaxParts*partBytes + MaxHeldBytes + smallResponseReserve
+	// maxConnectionBytes is a connection's memory budget for pending requests and unread responses.
+	maxConnectionBytes = smallBytes + largeBytes + maxParts*partBytes + MaxHeldBytes + smallResponseReserve
 
 	// MaxStreamBytes is the additional memory per open stream or call: headers, a flow-control
 	// window, one decoded request, and gRPC's send buffer of 64 KiB plus one response.
-	MaxStreamBytes = MaxHeaderBytes + 3*windowBytes + fewParts*partBytes
+	MaxStreamBytes = maxHeaderBytes + 3*windowBytes + fewParts*partBytes
 )
 
 const (
@@ -79,12 +79,12 @@ const (
 	// immediately.
 	windowBytes      = 64 << 10
 	connectionWindow = 16 << 20
-	// minClientRate is the slowest upload rate that FrameTimeout allows for, in bytes per second.
+	// minClientRate is the slowest upload rate that frameTimeout allows for, in bytes per second.
 	minClientRate = 64 << 10
 )
 
 // responseOverhead is the number of bytes counted for each queued response in addition to its
-// encoded size, so that many small responses cannot use much more memory than MaxOutboxBytes.
+// encoded size, so that many small responses cannot use much more memory than maxOutboxBytes.
 const responseOverhead = 256
 
 // limits holds the limits that sessions enforce. They default to the constants above; tests lower
@@ -103,14 +103,14 @@ type limits struct {
 
 func defaultLimits() limits {
 	return limits{
-		inFlight:      MaxInFlight,
-		queuedBytes:   MaxOutboxBytes,
+		inFlight:      maxInFlight,
+		queuedBytes:   maxOutboxBytes,
 		heldBytes:     MaxHeldBytes,
-		frameBytes:    FrameBytes,
+		frameBytes:    frameBytes,
 		responseBytes: MaxMessageBytes - 64<<10, // Leave space for the Welcome message that the Call RPC adds.
-		helloTimeout:  HelloTimeout,
-		stallTimeout:  StallTimeout,
-		frameTimeout:  FrameTimeout,
+		helloTimeout:  helloTimeout,
+		stallTimeout:  stallTimeout,
+		frameTimeout:  frameTimeout,
 		saveTimeout:   SaveStallTimeout,
 	}
 }

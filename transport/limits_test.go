@@ -60,7 +60,7 @@ func TestUnfinishedMessagesStayWithinMemoryBudget(t *testing.T) {
 	before := heap()
 	c := dialH2(t, address)
 	left := map[uint32]int{} // bytes to send; the last byte is never sent
-	for range MaxStreams - 1 {
+	for range maxStreams - 1 {
 		id := c.call(kvoncev1.KV_Call_FullMethodName, 0)
 		c.send(id, prefix(MaxMessageBytes), false)
 		left[id] = MaxMessageBytes - 1
@@ -77,7 +77,7 @@ func TestUnfinishedMessagesStayWithinMemoryBudget(t *testing.T) {
 			}
 			full = full || left[id] == 0
 		}
-		require.Less(t, c.sent, MaxConnectionBytes)
+		require.Less(t, c.sent, maxConnectionBytes)
 		if !full {
 			_, err := c.read()
 			require.NoError(t, err)
@@ -86,8 +86,8 @@ func TestUnfinishedMessagesStayWithinMemoryBudget(t *testing.T) {
 	small := c.call(kvoncev1.KV_Call_FullMethodName, 0)
 	c.send(small, message(t, &kvoncev1.CallRequest{Request: write(1)}), true)
 	require.Equal(t, "0", c.status(small))
-	require.Less(t, c.sent, MaxConnectionBytes)
-	require.Less(t, heap()-before, MaxConnectionBytes)
+	require.Less(t, c.sent, maxConnectionBytes)
+	require.Less(t, heap()-before, maxConnectionBytes)
 	t.Logf("%d MiB sent, %d MiB held", c.sent>>20, (heap()-before)>>20)
 }
 
@@ -133,10 +133,10 @@ func TestIncompleteMessageTimesOut(t *testing.T) {
 func TestLongHeadersAreRejected(t *testing.T) {
 	_, address := serveTCP(t, 1, nil)
 	c := dialH2(t, address)
-	fits := c.call(kvoncev1.KV_Call_FullMethodName, MaxHeaderBytes-1000)
+	fits := c.call(kvoncev1.KV_Call_FullMethodName, maxHeaderBytes-1000)
 	c.send(fits, message(t, &kvoncev1.CallRequest{Request: write(1)}), true)
 	require.Equal(t, "0", c.status(fits))
-	id := c.call(kvoncev1.KV_Call_FullMethodName, MaxHeaderBytes)
+	id := c.call(kvoncev1.KV_Call_FullMethodName, maxHeaderBytes)
 	for {
 		f, err := c.read()
 		require.NoError(t, err)
@@ -174,7 +174,7 @@ func TestUnreadResponsesCloseConnection(t *testing.T) {
 			break
 		}
 	}
-	require.Less(t, heap()-before, MaxConnectionBytes)
+	require.Less(t, heap()-before, maxConnectionBytes)
 }
 
 // A client that starts reading late still gets every response.

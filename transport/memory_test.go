@@ -58,7 +58,7 @@ func TestUnreadResponsesOnManyStreamsUseBoundedMemory(t *testing.T) {
 			require.Eventually(t, func() bool { return responded.Load() == streams }, testTimeout, time.Millisecond)
 			// Poll, because the last responses may not have been replaced by rejections yet. The
 			// wait must be shorter than 30 s, after which keepalive would close the connection.
-			require.Eventually(t, func() bool { return heap()-before < MaxConnectionBytes }, 15*time.Second, time.Millisecond)
+			require.Eventually(t, func() bool { return heap()-before < maxConnectionBytes }, 15*time.Second, time.Millisecond)
 		})
 	}
 }
@@ -77,12 +77,12 @@ func TestRequestWithTooManyPartsIsRejected(t *testing.T) {
 		_, err := kvoncev1.NewKVClient(s.conn).Call(t.Context(), &kvoncev1.CallRequest{Request: withParts(t, 1, parts-1)})
 		return status.Code(err)
 	}
-	require.Equal(t, codes.ResourceExhausted, call(MaxParts+1))
-	require.Equal(t, codes.OK, call(MaxParts))
+	require.Equal(t, codes.ResourceExhausted, call(maxParts+1))
+	require.Equal(t, codes.OK, call(maxParts))
 
 	stream := s.session(t)
 	require.NoError(t, stream.Send(&kvoncev1.SessionRequest{Requests: []*kvoncev1.Request{
-		withParts(t, 1, MaxParts), withParts(t, 2, MaxParts+1), withParts(t, 3, MaxParts)}}))
+		withParts(t, 1, maxParts), withParts(t, 2, maxParts+1), withParts(t, 3, maxParts)}}))
 	got := map[uint64]kvoncev1.Code{}
 	for _, r := range recvResponses(t, stream, 3) {
 		got[r.GetTag()] = r.GetCode()
@@ -135,9 +135,9 @@ func TestRequestMemoryIsReservedUntilResponse(t *testing.T) {
 			budget := s.connBudget(t)
 			cancel()
 			s.server.GracefulStop(ctx) // returns once all handlers have returned
-			require.False(t, budget.parts.TryAcquire(MaxParts) || budget.small.TryAcquire(smallBytes))
+			require.False(t, budget.parts.TryAcquire(maxParts) || budget.small.TryAcquire(smallBytes))
 			request.ok(1)
-			require.True(t, budget.parts.TryAcquire(MaxParts) && budget.small.TryAcquire(smallBytes))
+			require.True(t, budget.parts.TryAcquire(maxParts) && budget.small.TryAcquire(smallBytes))
 		})
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/budget"
 )
 
-// memoryBudget limits a connection's memory to MaxConnectionBytes, excluding per-stream memory.
+// memoryBudget limits a connection's memory to maxConnectionBytes, excluding per-stream memory.
 // Requests that fit in one flow-control window have a separate share of the budget, so they never
 // wait for large requests.
 type memoryBudget struct {
@@ -25,7 +25,7 @@ type memoryBudget struct {
 
 const (
 	smallBytes = 4 << 20
-	largeBytes = MaxMessageBytes + MaxOutboxBytes
+	largeBytes = MaxMessageBytes + maxOutboxBytes
 	// partBytes estimates the memory of one decoded part (a nested message or string). Each stream
 	// can decode up to fewParts parts without using the connection's budget.
 	partBytes = 128
@@ -34,7 +34,7 @@ const (
 
 func newMemoryBudget() *memoryBudget {
 	return &memoryBudget{small: semaphore.NewWeighted(smallBytes), large: semaphore.NewWeighted(largeBytes), uploads: semaphore.NewWeighted(MaxMessageBytes),
-		parts: semaphore.NewWeighted(MaxParts)}
+		parts: semaphore.NewWeighted(maxParts)}
 }
 
 // reserve waits until the budget can hold an incoming message. A large message must also fit the

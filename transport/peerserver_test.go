@@ -75,7 +75,7 @@ func TestCloseAbortsPeerCalls(t *testing.T) {
 	require.NoError(t, err, "the other end closed it")
 	server.Stop()
 	<-service.ended
-	require.Less(t, time.Since(began), ConnectionTimeout)
+	require.Less(t, time.Since(began), connectionTimeout)
 }
 
 // When a gRPC server stops, it closes its listener and waits for Accept to return. Closing that

@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// MaxPendingHandshakes limits the number of accepted Raft connections that have not finished their
+// maxPendingHandshakes limits the number of accepted Raft connections that have not finished their
 // handshake.
-const MaxPendingHandshakes = 256
+const maxPendingHandshakes = 256
 
 // pendingConns holds the connections that are in their handshake, oldest first. At the limit, the
 // oldest is closed. A real handshake takes milliseconds, so the oldest connection is most likely

@@ -105,7 +105,7 @@ func NewServer(b Backend, o ServerOptions) *Server {
 		grpc.ChainStreamInterceptor(s.boundStream, tlsPolicyStream, s.endOnDrain), grpc.ForceServerCodecV2(codec{encoding.GetCodecV2(proto.Name)}),
 		// Static windows bound memory use. By default, gRPC grows them with the connection's
 		// throughput.
-		grpc.StaticStreamWindowSize(windowBytes), grpc.StaticConnWindowSize(connectionWindow), grpc.MaxHeaderListSize(MaxHeaderBytes))...)
+		grpc.StaticStreamWindowSize(windowBytes), grpc.StaticConnWindowSize(connectionWindow), grpc.MaxHeaderListSize(maxHeaderBytes))...)
 	s.SetServing(false)
 	services := budgetedRegistrar{s.grpc, s}
 	kvoncev1.RegisterKVServer(services, kvService{server: s})
@@ -119,8 +119,8 @@ func grpcOptions(creds credentials.TransportCredentials) []grpc.ServerOption {
 	options := []grpc.ServerOption{
 		grpc.MaxRecvMsgSize(MaxMessageBytes),
 		grpc.MaxSendMsgSize(MaxMessageBytes),
-		grpc.MaxConcurrentStreams(MaxStreams),
-		grpc.ConnectionTimeout(ConnectionTimeout),
+		grpc.MaxConcurrentStreams(maxStreams),
+		grpc.ConnectionTimeout(connectionTimeout),
 		grpc.WaitForHandlers(true),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 			// MinTime is half of 10 s, the shortest reasonable ping interval for a client.
@@ -156,8 +156,8 @@ func (s *Server) SetServing(serving bool) {
 	s.health.SetServingStatus(kvoncev1.KV_ServiceDesc.ServiceName, status)
 }
 
-// Sessions returns the number of open sessions.
-func (s *Server) Sessions() int { return int(s.sessions.Load()) }
+// sessionCount returns the number of open sessions.
+func (s *Server) sessionCount() int { return int(s.sessions.Load()) }
 
 func (s *Server) isDraining() bool {
 	return s.draining.Err() != nil
@@ -199,7 +199,7 @@ func (s *Server) GracefulStop(ctx context.Context) {
 	select {
 	case <-stopped:
 	case <-ctx.Done():
-		s.log.Warn("graceful shutdown timed out; closing client connections", "sessions", s.Sessions())
+		s.log.Warn("graceful shutdown timed out; closing client connections", "sessions", s.sessionCount())
 		s.conns.closeAll()
 		s.grpc.Stop()
 		<-stopped

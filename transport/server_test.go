@@ -158,7 +158,7 @@ func TestGracefulStopReturnsWhenContextExpires(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	s.server.GracefulStop(ctx)
-	require.Zero(t, s.server.Sessions())
+	require.Zero(t, s.server.sessionCount())
 	requireEnd(t, stream, codes.Unavailable)
 }
 
@@ -199,7 +199,7 @@ func TestIdleConnectionDoesNotDelayStop(t *testing.T) {
 	require.Eventually(t, accepted, testTimeout, time.Millisecond)
 	begin := time.Now()
 	server.GracefulStop(t.Context())
-	require.Less(t, time.Since(begin), ConnectionTimeout)
+	require.Less(t, time.Since(begin), connectionTimeout)
 	require.False(t, accepted())
 }
 

@@ -193,7 +193,7 @@ func TestResponsesAfterDisconnectAreDropped(t *testing.T) {
 	leave := s.cancellableSession(t, 1, 2, 3)
 	kept := b.waitFor(t, 3)
 	leave()
-	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.sessionCount() == 0 }, testTimeout, time.Millisecond)
 	for _, w := range kept {
 		w.ok(1 << 20)
 	}
@@ -208,7 +208,7 @@ func TestDisconnectAtInFlightLimitLeaksNoGoroutines(t *testing.T) {
 	leave := s.cancellableSession(t, 1, 2)
 	b.waitFor(t, 1)
 	leave()
-	require.Eventually(t, func() bool { return s.server.Sessions() == 0 }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return s.server.sessionCount() == 0 }, testTimeout, time.Millisecond)
 	s.server.GracefulStop(t.Context())
 	require.Len(t, b.recorded(), 1)
 }

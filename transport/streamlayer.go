@@ -20,8 +20,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// DefaultReadTimeout is the default for StreamOptions.ReadTimeout.
-const DefaultReadTimeout = 15 * time.Second
+// defaultReadTimeout is the default for StreamOptions.ReadTimeout.
+const defaultReadTimeout = 15 * time.Second
 
 const (
 	// minAcceptDelay and maxAcceptDelay bound the backoff after a failed accept, for example when
@@ -34,7 +34,7 @@ const (
 type StreamOptions struct {
 	// ReadTimeout applies to accepted connections. It limits each write, and each read in the
 	// middle of an RPC. It should exceed the time that a peer needs to read a snapshot chunk from
-	// disk. 0 means DefaultReadTimeout.
+	// disk. 0 means defaultReadTimeout.
 	ReadTimeout time.Duration
 	// DialMap, if set, maps a Raft address to the address to dial, for NAT or fault injection.
 	DialMap func(addr string) string
@@ -66,7 +66,7 @@ type StreamLayer struct {
 	log      *slog.Logger
 	throttle logthrottle.Throttle
 	pending  pendingConns
-	// handshakeTimeout is HandshakeTimeout, except in tests.
+	// handshakeTimeout is handshakeTimeout, except in tests.
 	handshakeTimeout time.Duration
 
 	open atomic.Bool
@@ -95,7 +95,7 @@ func (a advertised) String() string { return string(a) }
 // Open is called.
 func NewStreamLayer(lis net.Listener, advertise string, h Hellos, o StreamOptions) *StreamLayer {
 	if o.ReadTimeout <= 0 {
-		o.ReadTimeout = DefaultReadTimeout
+		o.ReadTimeout = defaultReadTimeout
 	}
 	if o.DialMap == nil {
 		o.DialMap = func(addr string) string { return addr }
@@ -120,8 +120,8 @@ func NewStreamLayer(lis net.Listener, advertise string, h Hellos, o StreamOption
 		hellos:           h,
 		options:          o,
 		log:              o.Logger,
-		pending:          pendingConns{limit: MaxPendingHandshakes},
-		handshakeTimeout: HandshakeTimeout,
+		pending:          pendingConns{limit: maxPendingHandshakes},
+		handshakeTimeout: handshakeTimeout,
 		conns:            make(map[*raftConn]struct{}),
 	}
 	l.done, l.finish = context.WithCancel(context.Background())

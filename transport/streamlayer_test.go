@@ -75,7 +75,7 @@ func (l layer) lines(with string) int { return strings.Count(l.log.String(), wit
 // runLayer runs a stream layer until the end of the test.
 func runLayer(t *testing.T, n *fakeHellos, o StreamOptions) layer {
 	t.Helper()
-	return runLayerWithin(t, n, o, HandshakeTimeout)
+	return runLayerWithin(t, n, o, handshakeTimeout)
 }
 
 func runLayerWithin(t *testing.T, n *fakeHellos, o StreamOptions, handshake time.Duration) layer {
@@ -273,7 +273,7 @@ func TestDialUsesMappedAddress(t *testing.T) {
 	require.Equal(t, "b.example:4200", a.node.knows("b"))
 }
 
-// Idle connections do not lock out real peers, even when their number exceeds MaxPendingHandshakes.
+// Idle connections do not lock out real peers, even when their number exceeds maxPendingHandshakes.
 func TestIdleRaftConnectionsDoNotBlockPeers(t *testing.T) {
 	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayerWithin(t, &fakeHellos{id: "b"}, StreamOptions{}, time.Hour)
 	b.Open()

@@ -17,7 +17,7 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/protocodec"
 )
 
-var errTooManyParts = status.Errorf(codes.ResourceExhausted, "the request has more than %d nested messages and strings; split it", MaxParts)
+var errTooManyParts = status.Errorf(codes.ResourceExhausted, "the request has more than %d nested messages and strings; split it", maxParts)
 
 // rawStream exposes gRPC's two-step read, so that memory can be reserved after reading a message's
 // header and before reading its body. By default, gRPC buffers whole messages on all streams at
@@ -123,7 +123,7 @@ func (in *streamReader) decode(b []byte, shape *protocodec.Shape, m proto.Messag
 	switch {
 	case err != nil:
 		return decodeError(err)
-	case parts > MaxParts:
+	case parts > maxParts:
 		return errTooManyParts
 	case parts > fewParts:
 		if err := in.conn.budget.parts.Acquire(in.ctx, int64(parts)); err != nil {

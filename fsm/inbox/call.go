@@ -273,9 +273,9 @@ func (c *Call) numbers() [5]field[uint64] {
 func (c *Call) texts() [8]field[string] {
 	return [...]field[string]{
 		{hasFingerprint, &c.Fingerprint, MaxFingerprintBytes}, {hasEntity, &c.Entity, MaxMessageKeyBytes},
-		{hasCorrelation, &c.Correlation, MaxLabelBytes}, {hasReason, &c.Reason, MaxLabelBytes},
-		{hasNewMessage, &c.NewMessage, MaxMessageKeyBytes}, {hasRedriveKey, &c.RedriveKey, MaxLabelBytes},
-		{hasNewFingerprint, &c.NewFingerprint, MaxFingerprintBytes}, {hasIfVersion, &c.IfVersion, MaxVersionBytes},
+		{hasCorrelation, &c.Correlation, maxLabelBytes}, {hasReason, &c.Reason, maxLabelBytes},
+		{hasNewMessage, &c.NewMessage, MaxMessageKeyBytes}, {hasRedriveKey, &c.RedriveKey, maxLabelBytes},
+		{hasNewFingerprint, &c.NewFingerprint, MaxFingerprintBytes}, {hasIfVersion, &c.IfVersion, maxVersionBytes},
 	}
 }
 
@@ -284,7 +284,7 @@ var textNames = [...]string{"fingerprint", "entity", "correlation", "reason", "n
 	"new_fingerprint", "if_version"}
 
 func (c *Call) blobs() [2]field[[]byte] {
-	return [...]field[[]byte]{{hasResult, &c.Result, MaxBlobBytes}, {hasPayload, &c.Payload, MaxBlobBytes}}
+	return [...]field[[]byte]{{hasResult, &c.Result, maxBlobBytes}, {hasPayload, &c.Payload, maxBlobBytes}}
 }
 
 var errField = errors.New("call has an unexpected field or an explicitly encoded default")
@@ -360,7 +360,7 @@ func (c *Call) Check() *Problem {
 	case c.Kind == Redrive && (c.NewMessage == "" || c.NewMessage == c.Message):
 		return invalid("new_message_key", 0)
 	case c.Kind == Redrive && c.RedriveKey == "":
-		return invalid("redrive_key", MaxLabelBytes)
+		return invalid("redrive_key", maxLabelBytes)
 	case c.Kind == RetryCorrected && (c.NewFingerprint == "" || c.NewFingerprint == c.Fingerprint):
 		return invalid("new_fingerprint", 0)
 	}

@@ -362,7 +362,7 @@ func (x *call) markStale(r, next *Record) Decision {
 	if r != nil && r.External {
 		return x.markUncertain(r)
 	}
-	applied, _ := x.b.Entity(next.ConsumerKey, next.Entity)
+	applied, _ := x.b.findEntity(next.ConsumerKey, next.Entity)
 	if x.SequenceUnset && applied.Sequence == 0 {
 		return x.declineUnsequenced(next)
 	}

@@ -77,7 +77,7 @@ func (b *Inbox) CheckImport(lim *Limits, item Item, growth *Usage) ImportStatus 
 			status = ImportFound
 		}
 	default:
-		old, ok := b.Entity(item.Entity.ConsumerKey, item.Entity.Entity)
+		old, ok := b.findEntity(item.Entity.ConsumerKey, item.Entity.Entity)
 		if ok && old.Sequence < item.Entity.Sequence {
 			// The entity replaces one with a lower sequence, so the usage does not grow.
 			return Imported

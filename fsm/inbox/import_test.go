@@ -158,7 +158,7 @@ func TestImportOnlyRaisesEntitiesAndRespectsShares(t *testing.T) {
 		require.Equal(t, []ImportStatus{Imported}, importAll(t, b, 0, lim, entity(i, 5)))
 	}
 	require.Equal(t, []ImportStatus{ImportFull, Imported, ImportFound}, importAll(t, b, 0, lim, entity(7, 1), entity(0, 9), entity(0, 6)))
-	e, _ := reload(t, b).Entity(sampleConsumer, "0")
+	e, _ := reload(t, b).findEntity(sampleConsumer, "0")
 	require.EqualValues(t, 9, e.Sequence)
 }
 

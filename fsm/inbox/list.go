@@ -11,8 +11,8 @@ func (b *Inbox) DeadLetter(k Key, fingerprint string) (*DeadLetter, bool) {
 	return b.letters.Get(letterKey{k, fingerprint})
 }
 
-// Entity returns the record of the last message applied for an entity.
-func (b *Inbox) Entity(k ConsumerKey, entity string) (*Entity, bool) {
+// findEntity returns the record of the last message applied for an entity.
+func (b *Inbox) findEntity(k ConsumerKey, entity string) (*Entity, bool) {
 	return b.entities.Get(entityKey{k, entity})
 }
 

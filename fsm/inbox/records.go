@@ -18,10 +18,10 @@ const (
 	MaxMessageKeyBytes = inboxlimits.MessageKeyBytes
 	// MaxFingerprintBytes is the maximum length of a fingerprint, enough for SHA-512.
 	MaxFingerprintBytes = inboxlimits.FingerprintBytes
-	// MaxLabelBytes is the maximum length of a correlation ID, reason or redrive key.
-	MaxLabelBytes = inboxlimits.LabelBytes
-	// MaxBlobBytes is the maximum size of a result, stored response or payload.
-	MaxBlobBytes = 8 << 20
+	// maxLabelBytes is the maximum length of a correlation ID, reason or redrive key.
+	maxLabelBytes = inboxlimits.LabelBytes
+	// maxBlobBytes is the maximum size of a result, stored response or payload.
+	maxBlobBytes = 8 << 20
 	// maxDuration is the maximum retention, lease or idempotency window in milliseconds (100 years).
 	maxDuration = inboxlimits.DurationMs
 	// MaxTime is the maximum timestamp in milliseconds. Adding a duration to it cannot overflow.
@@ -272,10 +272,10 @@ func decodeValue(k Key, in *canon.Reader) *Record {
 	for _, f := range r.flags() {
 		*f = in.Bool()
 	}
-	r.Entity, r.Correlation = string(in.Bytes(MaxMessageKeyBytes)), string(in.Bytes(MaxLabelBytes))
-	r.Result, r.Response = clone(in.Bytes(MaxBlobBytes)), clone(in.Bytes(MaxBlobBytes))
+	r.Entity, r.Correlation = string(in.Bytes(MaxMessageKeyBytes)), string(in.Bytes(maxLabelBytes))
+	r.Result, r.Response = clone(in.Bytes(maxBlobBytes)), clone(in.Bytes(maxBlobBytes))
 	if in.Len() > 0 {
-		r.Failures, r.LastError = in.Uint(), string(in.Bytes(MaxLabelBytes))
+		r.Failures, r.LastError = in.Uint(), string(in.Bytes(maxLabelBytes))
 		requireCanonical(in, r.Failures > 0 || in.Len() > 0)
 	}
 	if in.Len() > 0 {
@@ -420,12 +420,12 @@ func (d *DeadLetter) hasLevel4Fields() bool { return d.Serial > 0 || d.NeverSent
 func decodeDeadLetter(r *canon.Reader) *DeadLetter {
 	d := &DeadLetter{Key: decodeKey(r), Fingerprint: string(r.Bytes(MaxFingerprintBytes)), Original: string(r.Bytes(MaxFingerprintBytes))}
 	d.Reason = Reason(r.Byte())
-	d.Text, d.Correlation = string(r.Bytes(MaxLabelBytes)), string(r.Bytes(MaxLabelBytes))
+	d.Text, d.Correlation = string(r.Bytes(maxLabelBytes)), string(r.Bytes(maxLabelBytes))
 	for _, n := range [...]*uint64{&d.Count, &d.First, &d.Last, &d.PayloadBytes, &d.RedrivenAt} {
 		*n = r.Uint()
 	}
-	d.Payload = clone(r.Bytes(MaxBlobBytes))
-	d.Redriven, d.Redrive = string(r.Bytes(MaxMessageKeyBytes)), string(r.Bytes(MaxLabelBytes))
+	d.Payload = clone(r.Bytes(maxBlobBytes))
+	d.Redriven, d.Redrive = string(r.Bytes(MaxMessageKeyBytes)), string(r.Bytes(maxLabelBytes))
 	if r.Len() > 0 {
 		d.Retried = r.Bool()
 		requireCanonical(r, d.Retried || r.Len() > 0)

@@ -136,8 +136,8 @@ func DecodeResponse(r *canon.Reader) *Response {
 		*n = r.Uint()
 	}
 	a.WantsPayload = r.Bool()
-	a.Downstream = string(r.Bytes(MaxLabelBytes))
-	a.Result, a.Payload = r.Bytes(MaxBlobBytes), r.Bytes(MaxBlobBytes)
+	a.Downstream = string(r.Bytes(maxLabelBytes))
+	a.Result, a.Payload = r.Bytes(maxBlobBytes), r.Bytes(maxBlobBytes)
 	if r.Len() > 0 {
 		a.Failures, a.MaybeSent, a.SameSequence = r.Uint(), r.Bool(), r.Bool()
 		requireCanonical(r, a.hasLevel3Fields() || r.Len() > 0)

@@ -31,7 +31,7 @@ func (s *StopRecord) Append(b []byte) []byte {
 }
 
 func decodeStop(r *canon.Reader) *StopRecord {
-	return &StopRecord{Key: decodeKey(r), Reason: string(r.Bytes(MaxLabelBytes)), Since: r.Uint(), Serial: r.Uint()}
+	return &StopRecord{Key: decodeKey(r), Reason: string(r.Bytes(maxLabelBytes)), Since: r.Uint(), Serial: r.Uint()}
 }
 
 func (s *StopRecord) size() uint64 {

@@ -7,8 +7,8 @@ import (
 	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
-// MaxVersionBytes is the maximum length of [Call.IfVersion].
-const MaxVersionBytes = 64
+// maxVersionBytes is the maximum length of [Call.IfVersion].
+const maxVersionBytes = 64
 
 // MessageVersion returns an opaque string that changes with every grant, change of state and stop.
 // Either argument may be nil. The fencing token is never reused, and no state recurs under one

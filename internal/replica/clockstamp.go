@@ -17,8 +17,8 @@ import (
 // with the other voters is outdated.
 const clockStep = time.Second
 
-// ErrClocksDisagree means that no time is confirmed by the clocks of a quorum.
-var ErrClocksDisagree = errors.New("no quorum of voters responded with clocks that agree within max_clock_skew_ms; " +
+// errClocksDisagree means that no time is confirmed by the clocks of a quorum.
+var errClocksDisagree = errors.New("no quorum of voters responded with clocks that agree within max_clock_skew_ms; " +
 	"start the voters that are down and synchronize their clocks")
 
 // clockReading is the result of comparing this node's wall clock with the voters' clocks.
@@ -78,11 +78,11 @@ func (m *ClockMonitor) entryWall(ctx context.Context) uint64 {
 }
 
 // ConfirmedTime queries the voters and returns a recent time on which a quorum's clocks agree. It
-// returns ErrClocksDisagree if there is none.
+// returns errClocksDisagree if there is none.
 func (m *ClockMonitor) ConfirmedTime(ctx context.Context) (time.Time, error) {
 	_, fresh := m.readClocks(ctx)
 	if !fresh.confirmed || !fresh.current(m.now()) {
-		return time.Time{}, ErrClocksDisagree
+		return time.Time{}, errClocksDisagree
 	}
 	return fresh.own.Add(fresh.correction), nil
 }

@@ -199,7 +199,7 @@ func TestTransferRejectsCorruptChunksAndOtherClusters(t *testing.T) {
 	request[20] ^= 1
 	for _, bad := range [][]byte{request, nil, (&chunk{cluster: [16]byte{9}, index: 9, bound: 5}).encode()} {
 		_, _, err = f.store.Receive(stateOf(f.state), bad)
-		require.ErrorIs(t, err, ErrBadTransfer)
+		require.ErrorIs(t, err, errBadTransfer)
 	}
 	require.NoError(t, f.store.Err())
 }

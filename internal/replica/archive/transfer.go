@@ -15,9 +15,9 @@ import (
 // defaultChunkBytes leaves space for one more record within the size limit of a gRPC message.
 const defaultChunkBytes = 8 << 20
 
-// ErrBadTransfer reports a transfer request or response that is malformed or meant for another
+// errBadTransfer reports a transfer request or response that is malformed or meant for another
 // cluster. Nothing was stored.
-var ErrBadTransfer = errors.New("invalid transfer of archived messages")
+var errBadTransfer = errors.New("invalid transfer of archived messages")
 
 // progress tracks which archived records a follower has received. It is stored with the records, so
 // a transfer can resume after a restart or a leader change.
@@ -66,7 +66,7 @@ func badTransfer(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: %w", ErrBadTransfer, err)
+	return fmt.Errorf("%w: %w", errBadTransfer, err)
 }
 
 func (s *pebbleStore) Receive(own State, request []byte) (response []byte, stored int, err error) {

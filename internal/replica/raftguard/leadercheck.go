@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ErrTermPassed means that a newer term was seen while confirming leadership for an older one.
-var ErrTermPassed = errors.New("leadership lost to a newer term")
+// errTermPassed means that a newer term was seen while confirming leadership for an older one.
+var errTermPassed = errors.New("leadership lost to a newer term")
 
 // acks records, for the latest term, the send time of the last RPC that each peer acknowledged.
 type acks struct {
@@ -85,7 +85,7 @@ func (a *acks) acceptedAfter(id raft.ServerID, since time.Time) bool {
 
 // WaitConfirmed blocks until a quorum of voters has acknowledged an RPC that was sent after the
 // given time. This proves that this node was the leader of the given term at some point after that
-// time. The since argument must come from time.Now. WaitConfirmed returns ErrTermPassed once a
+// time. The since argument must come from time.Now. WaitConfirmed returns errTermPassed once a
 // newer term has been seen, or context.Cause(ctx) if ctx is done.
 //
 // The caller triggers the RPCs by calling VerifyLeader, whose own result cannot be trusted. The
@@ -104,7 +104,7 @@ func (a *acks) WaitConfirmed(
 		case confirmed:
 			return nil
 		case newestTerm > term:
-			return ErrTermPassed
+			return errTermPassed
 		}
 		select {
 		case <-nextResponse:

@@ -184,7 +184,7 @@ func TestWaitConfirmed(t *testing.T) {
 
 	passed := wait(context.Background(), 3)
 	send(tr, "z", 4)
-	require.ErrorIs(t, <-passed, ErrTermPassed)
+	require.ErrorIs(t, <-passed, errTermPassed)
 
 	ctx, cancel := context.WithCancelCause(context.Background())
 	ended := wait(ctx, 4)

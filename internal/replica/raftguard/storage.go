@@ -16,8 +16,8 @@ import (
 	"github.com/kvonce/kvonce/internal/sys/durable"
 )
 
-// ErrInUse means that another process has the data directory open.
-var ErrInUse = errors.New("data directory in use by another process")
+// errInUse means that another process has the data directory open.
+var errInUse = errors.New("data directory in use by another process")
 
 const (
 	boltTimeout = time.Second
@@ -28,7 +28,7 @@ const (
 )
 
 // OpenBolt opens the bbolt store for the log, terms and votes, with options that keep single
-// appends fast after a large truncation. It returns ErrInUse if another process keeps the file
+// appends fast after a large truncation. It returns errInUse if another process keeps the file
 // locked for more than one second.
 func OpenBolt(path string) (store *raftboltdb.BoltStore, err error) {
 	defer func() { // bbolt panics on corruption that VerifyBolt missed
@@ -51,7 +51,7 @@ func OpenBolt(path string) (store *raftboltdb.BoltStore, err error) {
 
 func inUseIfLocked(path string, err error) error {
 	if errors.Is(err, bolterrors.ErrTimeout) {
-		return fmt.Errorf("%s: %w", path, ErrInUse)
+		return fmt.Errorf("%s: %w", path, errInUse)
 	}
 	return err
 }

@@ -20,7 +20,7 @@ func TestOpenBolt(t *testing.T) {
 		require.NoError(t, s.StoreLog(&raft.Log{Index: 1, Term: 1}))
 		start := time.Now()
 		_, err = OpenBolt(path)
-		require.ErrorIs(t, err, ErrInUse)
+		require.ErrorIs(t, err, errInUse)
 		require.ErrorContains(t, err, "data directory in use by another process")
 		require.Less(t, time.Since(start), 3*boltTimeout, "by default bbolt waits forever")
 		info, err := os.Stat(path)

@@ -13,9 +13,9 @@ import (
 
 // Timing limits for leadership transfers (hashicorp/raft #696).
 const (
-	// TransferRest is the cooldown after a failed transfer. It exceeds Raft's maximum replication
+	// transferRest is the cooldown after a failed transfer. It exceeds Raft's maximum replication
 	// backoff, because a transfer stays pending while Raft is backing off.
-	TransferRest = 15 * time.Second
+	transferRest = 15 * time.Second
 	// MaxTransportTimeout is the upper limit for the Raft transport's timeout. Raft considers a
 	// failed transfer finished only after its last RPC has returned or timed out.
 	MaxTransportTimeout = 4 * time.Second
@@ -30,13 +30,13 @@ const (
 	noSuchIndex = math.MaxUint64
 )
 
-// ErrTransferRunning means that another transfer is in progress.
-var ErrTransferRunning = errors.New("a leadership transfer is already in progress")
+// errTransferRunning means that another transfer is in progress.
+var errTransferRunning = errors.New("a leadership transfer is already in progress")
 
-// TransferRestError reports that a transfer failed recently, and how much of the cooldown remains.
-type TransferRestError struct{ Remaining time.Duration }
+// transferRestError reports that a transfer failed recently, and how much of the cooldown remains.
+type transferRestError struct{ Remaining time.Duration }
 
-func (e *TransferRestError) Error() string {
+func (e *transferRestError) Error() string {
 	return fmt.Sprintf("the last leadership transfer failed; try again in %v", e.Remaining.Round(time.Second))
 }
 
@@ -80,7 +80,7 @@ func NewTransfer(r transferRaft, probe func(context.Context, raft.Server) error,
 var ErrTransferOpen = errors.New("the transfer may still complete")
 
 // To transfers leadership to a voter and blocks until the transfer ends. On failure it returns
-// ErrTransferRunning, a *TransferRestError, the probe's error, or Raft's error. Raft's error is
+// errTransferRunning, a *transferRestError, the probe's error, or Raft's error. Raft's error is
 // combined with ErrTransferOpen unless Raft never started the transfer.
 //
 // If ctx is done first, the transfer counts as failed, and Raft aborts the transfer after the
@@ -115,11 +115,11 @@ func (t *Transfer) begin() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.running {
-		return ErrTransferRunning
+		return errTransferRunning
 	}
-	cooldownLeft := TransferRest - time.Since(t.failed)
+	cooldownLeft := transferRest - time.Since(t.failed)
 	if !t.failed.IsZero() && cooldownLeft > 0 {
-		return &TransferRestError{cooldownLeft}
+		return &transferRestError{cooldownLeft}
 	}
 	t.running = true
 	return nil

@@ -143,7 +143,7 @@ func TestFailedTransferStartsCooldown(t *testing.T) {
 		require.ErrorContains(t, err, "timeout")
 		require.ErrorIs(t, err, ErrTransferOpen, "b may have received TimeoutNow")
 		<-time.After(5 * time.Second)
-		var rest *TransferRestError
+		var rest *transferRestError
 		require.ErrorAs(t, transfer.To(ctx, "c", "c"), &rest)
 		require.Equal(t, 10*time.Second, rest.Remaining)
 		require.Equal(t, 1, r.transfers, "Raft was not called again")
@@ -175,14 +175,14 @@ func TestConcurrentTransferIsRejected(t *testing.T) {
 		first := make(chan error, 1)
 		go func() { first <- transfer.To(context.Background(), "b", "b") }()
 		synctest.Wait()
-		require.ErrorIs(t, transfer.To(context.Background(), "c", "c"), ErrTransferRunning)
+		require.ErrorIs(t, transfer.To(context.Background(), "c", "c"), errTransferRunning)
 		pending <- nil
 		require.NoError(t, <-first)
 
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		require.ErrorIs(t, transfer.To(ctx, "b", "b"), ErrAbandoned)
-		var rest *TransferRestError
+		var rest *transferRestError
 		require.ErrorAs(t, transfer.To(context.Background(), "b", "b"), &rest, "an abandoned transfer may still be running")
 		pending <- nil
 	})

@@ -13,18 +13,18 @@ import (
 // panic. The delay lets the process exit first, with a clear message and exit code.
 const panicGrace = 5 * time.Second
 
-// StableStoreError reports that a term or vote could not be written.
-type StableStoreError struct {
+// stableStoreError reports that a term or vote could not be written.
+type stableStoreError struct {
 	Key string // Raft's key for the value being written
 	Err error
 }
 
-func (e *StableStoreError) Error() string {
+func (e *stableStoreError) Error() string {
 	return fmt.Sprintf("cannot write Raft %s: %v", e.Key, e.Err)
 }
 
 // Unwrap returns the store's error.
-func (e *StableStoreError) Unwrap() error { return e.Err }
+func (e *stableStoreError) Unwrap() error { return e.Err }
 
 // WatchedStable monitors writes of terms and votes, as WatchedLog does for log entries. Raft panics
 // if it cannot store its term, so WatchedStable calls fatal before returning the error.
@@ -35,7 +35,7 @@ type WatchedStable struct {
 }
 
 // NewWatchedStable wraps a stable store. The result should in turn be wrapped by a VoteStore. The
-// fatal function receives a *StableStoreError if a write fails, or a *DiskStallError if a write is
+// fatal function receives a *stableStoreError if a write fails, or a *DiskStallError if a write is
 // blocked for longer than the given limit.
 func NewWatchedStable(inner raft.StableStore, limit time.Duration, fatal func(error)) *WatchedStable {
 	return &WatchedStable{StableStore: inner, limit: limit, fatal: fatal}
@@ -58,7 +58,7 @@ func (w *WatchedStable) watch(key []byte, write func() error) error {
 	if err == nil {
 		return nil
 	}
-	failed := &StableStoreError{string(key), err}
+	failed := &stableStoreError{string(key), err}
 	w.fatal(failed)
 	<-time.After(panicGrace)
 	return failed

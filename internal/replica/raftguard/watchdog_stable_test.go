@@ -42,7 +42,7 @@ func TestFailedTermWriteStopsNodeBeforeRaftPanics(t *testing.T) {
 		d.err = errPower
 		start := time.Now()
 		err = w.SetUint64([]byte("CurrentTerm"), 5)
-		var failed *StableStoreError
+		var failed *stableStoreError
 		require.ErrorAs(t, err, &failed)
 		require.ErrorIs(t, err, errPower)
 		require.Equal(t, "CurrentTerm", failed.Key)

@@ -20,7 +20,7 @@ func (s *Saved) WriteFile(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	err = s.Write(ctx, f)
+	err = s.write(ctx, f)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -49,6 +49,6 @@ func readFile(path string, historyBytes int) (*Saved, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := ReadSaved(f, historyBytes)
+	s, err := readSaved(f, historyBytes)
 	return s, errors.Join(err, f.Close())
 }

@@ -26,8 +26,8 @@ const ioBufferBytes = 256 << 10
 
 var errInvalidChunk = errors.New("a chunk's revisions are inconsistent")
 
-// Write encodes the history. It fails if ctx is done first.
-func (s *Saved) Write(ctx context.Context, w io.Writer) error {
+// write encodes the history. It fails if ctx is done first.
+func (s *Saved) write(ctx context.Context, w io.Writer) error {
 	buffered := bufio.NewWriterSize(w, ioBufferBytes)
 	frames := frameWriter{to: buffered}
 	body := s.appendHeader(nil)
@@ -71,8 +71,8 @@ func appendRange(r *Range, b []byte) []byte {
 	return canon.AppendBytes(b, r.End)
 }
 
-// ReadSaved decodes what [Saved.Write] wrote, and keeps the newest changes that fit in historyBytes.
-func ReadSaved(r io.Reader, historyBytes int) (*Saved, error) {
+// readSaved decodes what [Saved.write] wrote, and keeps the newest changes that fit in historyBytes.
+func readSaved(r io.Reader, historyBytes int) (*Saved, error) {
 	frames := frameReader{from: bufio.NewReaderSize(r, ioBufferBytes)}
 	s := &Saved{history: history{limit: historyBytes}}
 	body, err := frames.read()

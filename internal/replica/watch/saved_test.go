@@ -59,13 +59,13 @@ func (l *ledger) expire() {
 
 func (l *ledger) encode() []byte {
 	var file bytes.Buffer
-	require.NoError(l.t, l.hub.Save(testCluster).Write(context.Background(), &file))
+	require.NoError(l.t, l.hub.Save(testCluster).write(context.Background(), &file))
 	return file.Bytes()
 }
 
 // restart returns the hub of a node that loads a file and a snapshot, and then replays its log.
 func (l *ledger) restart(file []byte, snapshot uint64, historyBytes int) *Hub {
-	saved, err := ReadSaved(bytes.NewReader(file), historyBytes)
+	saved, err := readSaved(bytes.NewReader(file), historyBytes)
 	require.NoError(l.t, err)
 	h := NewHub(historyBytes)
 	h.Publish(nil, snapshot)
@@ -173,7 +173,7 @@ func smallLedger(t require.TestingT) *ledger {
 
 func TestSavedHistoryIsReadUnchanged(t *testing.T) {
 	l := smallLedger(t)
-	saved, err := ReadSaved(bytes.NewReader(l.encode()), 64<<10)
+	saved, err := readSaved(bytes.NewReader(l.encode()), 64<<10)
 	require.NoError(t, err)
 	require.Equal(t, l.hub.Save(testCluster), saved)
 }
@@ -220,12 +220,12 @@ func TestSnapshotInstallDiscardsAResumedHistory(t *testing.T) {
 func TestEveryTruncationAndBitFlipIsDetected(t *testing.T) {
 	file := smallLedger(t).encode()
 	for i := range file {
-		_, err := ReadSaved(bytes.NewReader(file[:i]), 64<<10)
+		_, err := readSaved(bytes.NewReader(file[:i]), 64<<10)
 		require.Error(t, err, "the first %d bytes", i)
 
 		corrupt := slices.Clone(file)
 		corrupt[i] ^= 1 << (i % 8)
-		_, err = ReadSaved(bytes.NewReader(corrupt), 64<<10)
+		_, err = readSaved(bytes.NewReader(corrupt), 64<<10)
 		require.Error(t, err, "byte %d", i)
 	}
 }
@@ -241,7 +241,7 @@ func FuzzReadSaved(f *testing.F) {
 		var file bytes.Buffer
 		frames := frameWriter{to: &file}
 		require.NoError(t, errors.Join(frames.write(header), frames.write(chunk)))
-		s, err := ReadSaved(&file, 1<<20)
+		s, err := readSaved(&file, 1<<20)
 		if err != nil {
 			return
 		}

@@ -28,10 +28,10 @@ func TestValidationErrorsMentionTheInvalidFlag(t *testing.T) {
 		},
 	} {
 		c := configWithAddresses("10.0.0.1:4201", "10.0.0.1:4101")
-		require.NoError(t, c.Validate())
+		require.NoError(t, c.validate())
 		c = configWithAddresses("10.0.0.1:4201", "10.0.0.1:4101")
 		invalidate(&c)
-		require.ErrorContains(t, c.Validate(), want)
+		require.ErrorContains(t, c.validate(), want)
 	}
 }
 

@@ -38,5 +38,5 @@ func TestNewClusterReachesCurrentFeatureLevel(t *testing.T) {
 func TestHoldAboveTheSupportedLevelIsRejected(t *testing.T) {
 	c := newNetCluster(t, 1).nodes[0].config
 	c.HoldLevel = 30
-	require.ErrorContains(t, c.Validate(), "--hold-feature-level is 30")
+	require.ErrorContains(t, c.validate(), "--hold-feature-level is 30")
 }

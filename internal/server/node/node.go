@@ -55,7 +55,7 @@ type Node struct {
 
 // New validates the configuration, loads the certificate and prepares the audit log.
 func New(c Config) (*Node, error) {
-	if err := c.Validate(); err != nil {
+	if err := c.validate(); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}
 	if isLoopback(c.AdvertiseClient) && !isLoopback(c.AdvertiseRaft) {

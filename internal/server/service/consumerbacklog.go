@@ -79,9 +79,9 @@ func scanBacklogs(box *inbox.Inbox, now uint64) (named []Backlog, others Backlog
 		backlog := backlogOf(box, c.ConsumerKey, now)
 		rank, _ := slices.BinarySearchFunc(named, backlog, byUrgency)
 		named = slices.Insert(named, rank, backlog)
-		if len(named) > MaxNamedConsumers {
-			others.add(named[MaxNamedConsumers])
-			named = named[:MaxNamedConsumers]
+		if len(named) > maxNamedConsumers {
+			others.add(named[maxNamedConsumers])
+			named = named[:maxNamedConsumers]
 		}
 		return true
 	})

@@ -12,7 +12,7 @@ import (
 // CallCounts counts inbox calls by kvoncev1.InboxResult_Status.
 type CallCounts [statuses]uint64
 
-// consumerCalls counts the inbox calls of each consumer. The first MaxNamedConsumers consumers are
+// consumerCalls counts the inbox calls of each consumer. The first maxNamedConsumers consumers are
 // counted by name until the process exits, because evicting one of them would make a counter jump
 // or decrease.
 type consumerCalls struct {
@@ -49,7 +49,7 @@ func (c *consumerCalls) add(consumer string, status kvoncev1.InboxResult_Status)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	counts, known := c.named[consumer]
-	if !known && len(c.named) == MaxNamedConsumers {
+	if !known && len(c.named) == maxNamedConsumers {
 		c.others[status]++
 		return
 	}

@@ -6,10 +6,10 @@ import (
 	"github.com/kvonce/kvonce/internal/state/access"
 )
 
-// MaxNamedConsumers bounds the cardinality of each per-consumer metric.
-const MaxNamedConsumers = 100
+// maxNamedConsumers bounds the cardinality of each per-consumer metric.
+const maxNamedConsumers = 100
 
-// ConsumerStats holds the statistics of at most MaxNamedConsumers consumers, and totals for the
+// ConsumerStats holds the statistics of at most maxNamedConsumers consumers, and totals for the
 // others.
 type ConsumerStats struct {
 	Backlogs     []Backlog

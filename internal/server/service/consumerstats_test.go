@@ -53,9 +53,9 @@ func busyInbox(t testing.TB, consumers int) (box *inbox.Inbox, now uint64) {
 
 func TestBacklogScanRanksStuckConsumerFirst(t *testing.T) {
 	named, others := scanBacklogs(busyInbox(t, 5000))
-	require.Len(t, named, MaxNamedConsumers)
+	require.Len(t, named, maxNamedConsumers)
 	require.Equal(t, Backlog{Consumer: "005000", Pending: 1, LongestPending: time.Hour}, named[0])
-	require.Equal(t, Backlog{Pending: 5000 - MaxNamedConsumers}, others)
+	require.Equal(t, Backlog{Pending: 5000 - maxNamedConsumers}, others)
 	require.Equal(t, ConsumerStats{OtherBacklog: Backlog{Pending: 5000, LongestPending: time.Hour}},
 		ConsumerStats{Backlogs: named, OtherBacklog: others}.withoutNames())
 }
@@ -68,7 +68,7 @@ func TestCallCountersAreBounded(t *testing.T) {
 	}
 	calls.add("0", processed)
 	named, others := calls.read()
-	require.Len(t, named, MaxNamedConsumers)
+	require.Len(t, named, maxNamedConsumers)
 	require.EqualValues(t, 2, named["0"][processed])
 	require.Equal(t, ConsumerStats{OtherCalls: CallCounts{processed: consumers + 1}},
 		ConsumerStats{Calls: named, OtherCalls: others}.withoutNames())

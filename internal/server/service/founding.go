@@ -3,8 +3,8 @@ package service
 // FoundingBlocked names the warning of a node that refuses to found a new cluster.
 const FoundingBlocked = "founding_blocked"
 
-// WhyNotStarted explains why Raft is not running yet.
-func (s *Service) WhyNotStarted() string {
+// whyNotStarted explains why Raft is not running yet.
+func (s *Service) whyNotStarted() string {
 	for _, w := range s.Warnings() {
 		if w.Name == FoundingBlocked {
 			return w.Message

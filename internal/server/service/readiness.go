@@ -22,7 +22,7 @@ type Check struct {
 func (s *Service) Checks() []Check {
 	q := s.started.Load()
 	if q == nil {
-		return []Check{{"started", false, s.WhyNotStarted()}}
+		return []Check{{"started", false, s.whyNotStarted()}}
 	}
 	return q.checks(q.replica.CaughtUp(), q.replica.Leader())
 }

@@ -150,7 +150,7 @@ func TestChangesToRulesAreValidated(t *testing.T) {
 		"an empty key":                           {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Permission: Read, Space: Keys}}}}}, Invalid},
 		"permission without a namespace":         {[]Change{{Verb: SetRole, Role: Role{"r", []Grant{{Permission: Read, Beginning: true}}}}}, Invalid},
 		"too many changes":                       {make([]Change, MaxParts+1), Invalid},
-		"token TTL above the limit":              {[]Change{{Verb: AddToken, Token: Token{hash('c'), anna, MaxTTL + 1}}}, Invalid},
+		"token TTL above the limit":              {[]Change{{Verb: AddToken, Token: Token{hash('c'), anna, maxTTL + 1}}}, Invalid},
 	} {
 		t.Run(name, func(t *testing.T) {
 			next, why, _ := r.With(0, x.changes)

@@ -6,19 +6,19 @@ import (
 
 // Size limits for the access rules.
 const (
-	// MaxName is the maximum length of a user or role name, in bytes.
-	MaxName = 256
+	// maxName is the maximum length of a user or role name, in bytes.
+	maxName = 256
 	// MaxGranted is the maximum length of a key or consumer name in a grant, in bytes.
 	MaxGranted = 4096
-	// MaxItems is the maximum number of roles, users or tokens. Each type is counted separately.
-	MaxItems = 10_000
+	// maxItems is the maximum number of roles, users or tokens. Each type is counted separately.
+	maxItems = 10_000
 	// MaxParts is the maximum number of grants per role, roles per user and changes per request.
 	MaxParts = 1000
-	// MaxBytes limits the total encoded size of the rules, because the rules must fit in one
+	// maxBytes limits the total encoded size of the rules, because the rules must fit in one
 	// snapshot record and in one response, and because every change copies them.
-	MaxBytes = 8 << 20
-	// MaxTTL is the maximum TTL of a token, in milliseconds (100 years).
-	MaxTTL = 100 * 365 * 24 * 3600 * 1000
+	maxBytes = 8 << 20
+	// maxTTL is the maximum TTL of a token, in milliseconds (100 years).
+	maxTTL = 100 * 365 * 24 * 3600 * 1000
 )
 
 // Verb is the type of a change. Its values are part of the log format.
@@ -57,7 +57,7 @@ const (
 	Invalid
 	// Unknown means that a role, user or token does not exist.
 	Unknown
-	// Full means that the change would exceed MaxItems or MaxBytes.
+	// Full means that the change would exceed maxItems or maxBytes.
 	Full
 	// NoAdministrator means that the change would leave no user with the Administer permission.
 	NoAdministrator
@@ -81,7 +81,7 @@ func (r *Rules) With(now uint64, changes []Change) (next *Rules, reason Reason, 
 	if x.Enabled && !x.hasAdministrator() {
 		return nil, NoAdministrator, "user"
 	}
-	if len(x.Append(nil)) > MaxBytes {
+	if len(x.Append(nil)) > maxBytes {
 		return nil, Full, "rights"
 	}
 	return x.updateNextExpiry(), None, ""
@@ -165,7 +165,7 @@ func (r *Rules) addToken(now uint64, t Token) (Reason, string) {
 }
 
 func checkItemLimit(n int, about string) (Reason, string) {
-	if n > MaxItems {
+	if n > maxItems {
 		return Full, about
 	}
 	return None, ""

@@ -16,7 +16,7 @@ func (r *Rules) Append(b []byte) []byte {
 
 // Decode reads rules in their canonical encoding.
 func Decode(in *canon.Reader) *Rules {
-	r := &Rules{Enabled: in.Bool(), Roles: canon.ReadList(in, MaxItems, decodeRole), Users: canon.ReadList(in, MaxItems, decodeUser), Tokens: canon.ReadList(in, MaxItems, decodeToken)}
+	r := &Rules{Enabled: in.Bool(), Roles: canon.ReadList(in, maxItems, decodeRole), Users: canon.ReadList(in, maxItems, decodeUser), Tokens: canon.ReadList(in, maxItems, decodeToken)}
 	if !inOrder(r.Roles) || !inOrder(r.Users) || !inOrder(r.Tokens) {
 		in.Fail(canon.ErrNotCanonical)
 	}
@@ -66,7 +66,7 @@ func DecodeChange(in *canon.Reader) (c Change) {
 	return c
 }
 
-func decodeName(in *canon.Reader) string { return string(in.Bytes(MaxName)) }
+func decodeName(in *canon.Reader) string { return string(in.Bytes(maxName)) }
 
 func (r *Role) append(b []byte) []byte {
 	return canon.AppendList(canon.AppendBytes(b, r.Name), r.Grants, (*Grant).append)

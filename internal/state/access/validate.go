@@ -63,15 +63,15 @@ func (t *Token) check() error {
 	if len(t.Hash) != hashBytes {
 		return fmt.Errorf("the token hash has %d bytes, must have %d", len(t.Hash), hashBytes)
 	}
-	if t.End > MaxTTL {
-		return fmt.Errorf("the token TTL exceeds the limit of %d ms", uint64(MaxTTL))
+	if t.End > maxTTL {
+		return fmt.Errorf("the token TTL exceeds the limit of %d ms", uint64(maxTTL))
 	}
 	return nil
 }
 
 func checkName(kind, name string) error {
-	if name == "" || len(name) > MaxName || !utf8.ValidString(name) {
-		return fmt.Errorf("%s name %.256q must be 1 to %d bytes of UTF-8", kind, name, MaxName)
+	if name == "" || len(name) > maxName || !utf8.ValidString(name) {
+		return fmt.Errorf("%s name %.256q must be 1 to %d bytes of UTF-8", kind, name, maxName)
 	}
 	return nil
 }

@@ -19,10 +19,10 @@ var (
 	// ErrNotCanonical means that a value does not use its only valid encoding. A padded varint is
 	// one example.
 	ErrNotCanonical = errors.New("encoding is not canonical")
-	// ErrTooLong means that a length or count exceeds the limit given by the caller.
-	ErrTooLong = errors.New("encoded value exceeds its length limit")
-	// ErrTrailing means that bytes remain after the last value.
-	ErrTrailing = errors.New("unexpected data after the last encoded value")
+	// errTooLong means that a length or count exceeds the limit given by the caller.
+	errTooLong = errors.New("encoded value exceeds its length limit")
+	// errTrailing means that bytes remain after the last value.
+	errTrailing = errors.New("unexpected data after the last encoded value")
 )
 
 // AppendUint appends an unsigned integer.
@@ -69,10 +69,10 @@ func (r *Reader) Err() error { return r.err }
 // Len returns the number of unread bytes.
 func (r *Reader) Len() int { return len(r.rest) }
 
-// Done returns the first error, or ErrTrailing if unread bytes remain.
+// Done returns the first error, or errTrailing if unread bytes remain.
 func (r *Reader) Done() error {
 	if r.err == nil && len(r.rest) > 0 {
-		r.err = ErrTrailing
+		r.err = errTrailing
 	}
 	return r.err
 }
@@ -119,7 +119,7 @@ func consume[T any](r *Reader, v T, n int) T {
 func (r *Reader) Count(limit uint64) int {
 	v := r.Uint()
 	if v > limit {
-		r.Fail(ErrTooLong)
+		r.Fail(errTooLong)
 		return 0
 	}
 	return int(v)

@@ -77,16 +77,16 @@ func TestReaderRejectsInvalidInput(t *testing.T) {
 		{"uint", "ffffffffffffffffffff01", ErrNotCanonical},
 		{"int", "8000", ErrNotCanonical},
 		{"int", "80", ErrShort},
-		{"bytes", "05" + strings.Repeat("61", 5), ErrTooLong},
+		{"bytes", "05" + strings.Repeat("61", 5), errTooLong},
 		{"bytes", "0461", ErrShort},
 		{"bytes", "8000", ErrNotCanonical},
-		{"count", "05", ErrTooLong},
-		{"count", "ffffffffffffffffff01", ErrTooLong},
+		{"count", "05", errTooLong},
+		{"count", "ffffffffffffffffff01", errTooLong},
 		{"fixed", "61", ErrShort},
 		{"byte", "", ErrShort},
 		{"bool", "02", ErrNotCanonical},
 		{"bool", "", ErrShort},
-		{"byte", "0000", ErrTrailing},
+		{"byte", "0000", errTrailing},
 	} {
 		input, err := hex.DecodeString(test.input)
 		require.NoError(t, err)
@@ -107,7 +107,7 @@ func TestErrorsAreSticky(t *testing.T) {
 	require.False(t, r.Bool())
 	require.Nil(t, r.Bytes(10))
 	require.Zero(t, r.Len())
-	r.Fail(ErrTooLong)
+	r.Fail(errTooLong)
 	require.ErrorIs(t, r.Err(), ErrNotCanonical)
 	require.ErrorIs(t, r.Done(), ErrNotCanonical)
 }

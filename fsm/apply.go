@@ -7,12 +7,12 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// Result is the result of one touch (a client keepalive), item or request in a log entry.
+// Result is the result of one keepalive, item or request in a log entry.
 type Result struct {
 	registry.Decision
 	// Time is the cluster time after the entry was applied, in milliseconds.
 	Time uint64
-	// DigestReport is set if the item was a digest claim. The node must compare the claimed digest with
+	// DigestReport is set if the item was a digest report. The node must compare the reported digest with
 	// its own.
 	DigestReport *DigestReport
 	// Retry is true if the response did not fit in the entry's memory budget and the caller can
@@ -45,7 +45,7 @@ func (e *UndecodableEntryError) Error() string {
 // Unwrap returns the decoding error.
 func (e *UndecodableEntryError) Unwrap() error { return e.Err }
 
-// Apply applies the log entry at index. It returns the results of the touches, followed by the
+// Apply applies the log entry at index. It returns the results of the keepalives, followed by the
 // results of the items. A group produces one result per request. Any error is a [*UndecodableEntryError], in
 // which case the entry has no effect and no results.
 func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
@@ -64,7 +64,7 @@ func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	return results, nil
 }
 
-// beginEntry sets the time and the feature level at which the entry's touches and items run.
+// beginEntry sets the time and the feature level at which the entry's keepalives and items run.
 func (s *State) beginEntry(entry *Entry) {
 	previousTime := s.time
 	s.advance(entry)
@@ -100,14 +100,14 @@ func (s *State) advance(e *Entry) {
 	s.wall = max(s.wall, s.entryWall)
 }
 
-// applier applies the touches and items of one log entry.
+// applier applies the keepalives and items of one log entry.
 type applier struct {
 	state *State
 	at    registry.LogPosition // the entry's cluster time and log position
 	// limits is derived from state.settings. Any command can change the settings, so it is derived
 	// again after each one.
 	limits  registry.Limits
-	results []Result   // one for each touch, item or request so far, in the entry's order
+	results []Result   // one for each keepalive, item or request so far, in the entry's order
 	running evaluation // the command being evaluated
 
 	responseBytes uint64 // total size of the responses so far, including dropped ones

@@ -28,7 +28,7 @@ const (
 
 func isBatch(command []byte) bool { return len(command) > 0 && Kind(command[0]) == ProcessBatch }
 
-// IsBatch reports whether the result holds the responses of a batch; see [Answer.Batch].
+// IsBatch reports whether the result holds the responses of a batch; see [Response.Batch].
 func (r *Result) IsBatch() bool { return len(r.Bytes) > 0 && r.Bytes[0] == batchMarker }
 
 // appendBatch appends the encoded calls or responses of a batch.

@@ -22,7 +22,7 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files anew; formats that were released must not change")
 
-// entryWithAllItems returns an entry that contains a touch and every kind of item.
+// entryWithAllItems returns an entry that contains a keepalive and every kind of item.
 func entryWithAllItems() *Entry {
 	v := verifierOf(1)
 	p := registry.Progress{First: 2, Received: []registry.Range{{Low: 3, High: 4}, {Low: 6, High: 6}}}

@@ -232,8 +232,8 @@ func TestClusterTimeAdvancesByAtMostMaxStep(t *testing.T) {
 	require.Equal(t, uint64(7), w.s.Wall(), "the highest wall time is kept")
 }
 
-// An entry advances time, then applies touches and requests, and only then removes expired items. A
-// touch therefore keeps a client alive even if the same entry advances time to the client's
+// An entry advances time, then applies keepalives and requests, and only then removes expired items. A
+// keepalive therefore keeps a client alive even if the same entry advances time to the client's
 // deadline.
 func TestG9KeepAliveAtDeadlinePreventsExpiry(t *testing.T) {
 	w := newWorld(t, Change{ClientTTLMin, 1000}, Change{ClientTTL, 1000})

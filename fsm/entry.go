@@ -11,8 +11,8 @@ import (
 // entryVersion is the first byte of an entry that does not raise the feature level.
 const entryVersion = 1
 
-// Entry is a log entry: a batch of touches and items with one timestamp. Applying an entry has five
-// steps, in this order: advance cluster time, raise the feature level, apply the touches, apply the
+// Entry is a log entry: a batch of keepalives and items with one timestamp. Applying an entry has five
+// steps, in this order: advance cluster time, raise the feature level, apply the keepalives, apply the
 // items, and remove expired records.
 type Entry struct {
 	// NewLevel is the new feature level that the entry sets, or 0 if the level stays unchanged.
@@ -25,7 +25,7 @@ type Entry struct {
 	Items      []Item
 }
 
-// Keepalive is a client keepalive.
+// Keepalive renews a client's registration, and acknowledges its responses.
 type Keepalive struct {
 	Client   uint64
 	Verifier registry.Verifier

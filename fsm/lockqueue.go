@@ -12,7 +12,7 @@ import (
 // key, and no write changes the owner of one.
 const protectedQueueLevel = 4
 
-// Values of [Answer.Detail] that accompany InvalidCommand.
+// Values of [Response.Detail] that accompany InvalidCommand.
 const (
 	// DetailQueueKeyTTL means that a put tried to give a TTL to a key in a lock's queue.
 	DetailQueueKeyTTL = "queue key ttl"

@@ -6,7 +6,7 @@ import (
 )
 
 // ledgerLevel is the feature level that adds [PutNext], [LessOrEqual], [GreaterOrEqual] and
-// [Answer.Key].
+// [Response.Key].
 const ledgerLevel = 8
 
 // The key of a PutNext consists of its prefix, the revision, and the operation's position in its
@@ -19,7 +19,7 @@ const (
 	prefixSeparator = '/'
 )
 
-// detailPrefix is a value of [Answer.Detail] that accompanies InvalidCommand. It means that the
+// detailPrefix is a value of [Response.Detail] that accompanies InvalidCommand. It means that the
 // prefix of a PutNext is not valid.
 const detailPrefix = "prefix"
 

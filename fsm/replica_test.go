@@ -308,7 +308,7 @@ func TestSnapshotOfCopyIsIsolatedFromConcurrentWrites(t *testing.T) {
 	require.Equal(t, want, got)
 }
 
-// The removal budget counts only actual removals. A replica that has applied 100 touches and a
+// The removal budget counts only actual removals. A replica that has applied 100 keepalives and a
 // replica loaded from its snapshot must remove the same items in each entry.
 func TestG7RemovalBudgetCountsOnlyRemovals(t *testing.T) {
 	a := newWorld(t, Change{RemovalsPerEntry, 2})

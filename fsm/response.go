@@ -46,11 +46,11 @@ const (
 	// LockHeld means that a TryLock operation failed because the lock's queue was not empty.
 	LockHeld Failure = 20
 	// LocksSuspended means that a lock granted by the cluster's predecessor may still be held.
-	// Answer.Limit is the remaining duration of the suspension, in milliseconds.
+	// Response.Limit is the remaining duration of the suspension, in milliseconds.
 	LocksSuspended Failure = 21
 	// KeyNotFound means that the key of a PutKeepTTL operation is missing or has expired.
 	KeyNotFound Failure = 22
-	// LaterKeyExists means that Answer.Key sorts after the key that a PutNext would create.
+	// LaterKeyExists means that Response.Key sorts after the key that a PutNext would create.
 	LaterKeyExists Failure = 23
 	numFailures    Failure = 24
 	// InboxFailure is the base value for inbox failures. Each inbox failure equals InboxFailure

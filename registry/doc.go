@@ -16,8 +16,6 @@
 //  4. [Registry.Close] or expiry removes the client (expiry.go). A [Tombstone] retains the outcomes
 //     of its last requests for late retries, until it expires too.
 //
-// Most exported names say "answer" for a stored response.
-//
 // # Determinism
 //
 // Apart from loading and restoring, a registry changes only while the state machine applies a log

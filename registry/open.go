@@ -13,7 +13,7 @@ type OpenClient struct {
 }
 
 // Open returns a handle for a client. If the client is not registered or the verifier is wrong, it
-// returns nil and a decision with the reason. Pass that decision to Verdict for each request.
+// returns nil and a decision with the reason. Pass that decision to OutcomeOf for each request.
 func (r *Registry) Open(id uint64, verifier Verifier) (*OpenClient, Decision) {
 	if client, isRegistered := r.clients.Get(id); isRegistered {
 		if client.Verifier != verifier {

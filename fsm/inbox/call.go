@@ -77,8 +77,8 @@ type Call struct {
 	Owner [16]byte
 	// Lease is the lease duration in milliseconds, or 0 for the default.
 	Lease uint64
-	// External declares that the work has external side effects. Span is the downstream idempotency
-	// window in milliseconds. A Span of 0 means that the downstream system does not deduplicate, so
+	// External declares that the work has external side effects. IdempotencyWindow is the downstream idempotency
+	// window in milliseconds. A window of 0 means that the downstream system does not deduplicate, so
 	// no other worker may take over the message.
 	External          bool
 	IdempotencyWindow uint64
@@ -102,7 +102,7 @@ type Call struct {
 	// Verdict is the operator's decision in a Resolve call.
 	Verdict Verdict
 	// Declared applies to SetConsumer. If it is true, the consumer's retention periods are set to
-	// Spans. If it is false, they revert to the defaults.
+	// Periods. If it is false, they revert to the defaults.
 	Declared bool
 	Periods  RetentionPeriods
 	// Payload is the prefix of the message body to store in a dead letter. PayloadBytes is the full

@@ -9,7 +9,7 @@ import (
 // Decision holds the response to a call and the pending state change, which [Inbox.Commit] applies.
 type Decision struct {
 	Response Response
-	// Problem is set if the call was rejected. In that case, the Answer field is meaningless.
+	// Problem is set if the call was rejected. In that case, the Response field is meaningless.
 	Problem *Problem
 	// Run is true if the caller must run the transaction and call [Decision.Ran] before committing.
 	Run bool
@@ -31,7 +31,7 @@ func (d *Decision) RecordFailed() { d.recordFailed = true }
 
 // Ran records the message's result, the transaction's encoded response, and whether the
 // transaction's comparisons succeeded. It returns a problem if the result and the response together
-// exceed lim.ResultBytes. The caller must not modify the answer slice afterwards.
+// exceed lim.ResultBytes. The caller must not modify the response slice afterwards.
 func (d *Decision) Ran(lim *Limits, result, response []byte, succeeded bool) *Problem {
 	if !succeeded && !d.recordFailed {
 		d.Response, d.Change = Response{Status: CompareFailed}, Change{}

@@ -154,7 +154,7 @@ type Record struct {
 	MaybeSent bool
 	// Succeeded is false if the message was completed although a comparison failed.
 	Succeeded bool
-	// ResultGone reports that the Result and Answer fields were discarded because the result
+	// ResultGone reports that the Result and Response fields were discarded because the result
 	// retention expired.
 	ResultGone bool
 	// Alone reports that the current grant was requested with [Call.Alone].
@@ -199,7 +199,7 @@ type Record struct {
 	Sequence uint64
 	// Correlation is the caller's correlation ID, for logs.
 	Correlation string
-	// Result is the caller's result. Answer is the encoded response to the transaction.
+	// Result is the caller's result. Response is the encoded response to the transaction.
 	Result, Response []byte
 }
 
@@ -450,7 +450,7 @@ func decodeDeadLetter(r *canon.Reader) *DeadLetter {
 type Consumer struct {
 	ConsumerKey
 	RetentionPeriods
-	// Declared reports that the Spans field was set explicitly. An undeclared consumer is deleted
+	// Declared reports that the Periods field was set explicitly. An undeclared consumer is deleted
 	// once it is empty, unless it was paused or resumed individually.
 	Declared bool
 }

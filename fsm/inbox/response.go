@@ -23,7 +23,7 @@ const (
 	// dead-lettered.
 	Conflict Status = 4
 	// InProgressMessage means that another worker holds a lease on the message or its entity, which
-	// expires at Answer.Until, or that the message is stopped.
+	// expires at Response.Until, or that the message is stopped.
 	InProgressMessage Status = 5
 	// StaleMessage means that the entity has already reached or passed the message's sequence
 	// number. The message never runs, except as described for [Call.SequenceUnset].
@@ -33,7 +33,7 @@ const (
 	// CompareFailed means that a comparison in the transaction failed. Nothing was recorded, and
 	// the writes of the else branch were rolled back.
 	CompareFailed Status = 8
-	// Granted means that the caller holds the lease; see Answer.Fence and Answer.Until.
+	// Granted means that the caller holds the lease; see Response.Fence and Response.Until.
 	Granted Status = 9
 	// Fenced means that the caller's fencing token is stale. Nothing changed.
 	Fenced Status = 10

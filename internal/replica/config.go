@@ -32,7 +32,7 @@ type Config struct {
 	Transport raftguard.Inner
 	Peers     Peers
 	Remotes   Remotes
-	// Genesis is the initial state of a new cluster, without its incarnation.
+	// Genesis is the initial state of a new cluster, without its ID.
 	Genesis fsm.Genesis
 	// Confirmed tracks which committed entries the other nodes are known to have on disk.
 	Confirmed *Confirmations
@@ -63,7 +63,7 @@ type Config struct {
 type Peers interface {
 	// Records returns the node records that the state should have, as learned from handshakes.
 	Records() []fsm.Node
-	// Cluster returns the cluster incarnation that is recorded in the data directory, or zero. It
+	// Cluster returns the cluster ID that is recorded in the data directory, or zero. It
 	// can be called before the state is loaded.
 	Cluster() fsm.ID
 	// InitialAuth reports whether a new cluster starts with authentication enabled.

@@ -30,7 +30,7 @@ const (
 type digests struct {
 	mu         sync.Mutex
 	ring       [retainedDigests]struct{ index, sum uint64 }
-	lastChange uint64 // index of the last entry that holds anything other than digest claims
+	lastChange uint64 // index of the last entry that holds anything other than digest reports
 }
 
 func (d *digests) add(index, sum uint64, reported bool) {
@@ -57,7 +57,7 @@ func (d *digests) at(index uint64) (sum uint64, known bool) {
 	return e.sum, e.index == index && index != 0
 }
 
-// changed returns the index of the last entry that holds anything other than digest claims.
+// changed returns the index of the last entry that holds anything other than digest reports.
 func (d *digests) changed() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -127,8 +127,8 @@ func (a *digestChecker) mayInstall() error {
 }
 
 // report returns the digest that a quorum of voters reports for the last change, if the state has
-// changed since the previous claim. If a quorum responds but does not agree, there is no way to
-// know which state is correct, so claim raises the alarm and returns false.
+// changed since the previous report. If a quorum responds but does not agree, there is no way to
+// know which state is correct, so report raises the alarm and returns false.
 func (a *digestChecker) report(ctx context.Context) (c fsm.DigestReport, ok bool) {
 	index := a.machine.digests.changed()
 	if index == 0 || index == a.lastReported || time.Since(a.lastQuery) < digestCheckInterval {

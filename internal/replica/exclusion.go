@@ -3,7 +3,7 @@ package replica
 import "fmt"
 
 // ExclusionKind is a reason why a node must stay out of its cluster. It is also the name of the file
-// that stores the verdict.
+// that stores the exclusion.
 type ExclusionKind string
 
 // A node learns these findings from its peers, so it cannot rely on learning them again after a
@@ -15,7 +15,7 @@ const (
 	Removed    ExclusionKind = "removed"     // the node is no longer a member
 )
 
-// ExclusionKinds lists every kind of verdict.
+// ExclusionKinds lists every kind of exclusion.
 var ExclusionKinds = []ExclusionKind{RolledBack, Diverged, Removed}
 
 // Exclusion is a fatal error that must be stored in the data directory before the node exits.
@@ -26,7 +26,7 @@ type Exclusion struct {
 
 func (v *Exclusion) Error() string { return v.Reason }
 
-// NewExclusion returns an UnrecoverableError that wraps a Verdict with a formatted reason.
+// NewExclusion returns an UnrecoverableError that wraps an Exclusion with a formatted reason.
 func NewExclusion(kind ExclusionKind, format string, args ...any) error {
 	return &UnrecoverableError{&Exclusion{kind, fmt.Sprintf(format, args...)}}
 }

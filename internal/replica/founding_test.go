@@ -82,7 +82,7 @@ func TestInitialAuthLeavesAnExistingClusterOpen(t *testing.T) {
 	})
 }
 
-// The rise of old data to the minimum level is the same entry that completes a founding.
+// The upgrade of old data to the minimum level is the same entry that completes a founding.
 func TestInitialAuthLeavesOldDataOpen(t *testing.T) {
 	for level := uint64(1); level < fsm.MinServingLevel; level++ {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {

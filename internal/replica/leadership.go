@@ -43,7 +43,7 @@ type leadership struct {
 	propose *proposer
 	// records returns the node records learned from handshakes, including this node's own.
 	records func() []fsm.Node
-	// genesis is the initial state of a new cluster, without its incarnation.
+	// genesis is the initial state of a new cluster, without its ID.
 	genesis     fsm.Genesis
 	initialAuth func() bool // see Peers.InitialAuth
 	// correctAddresses updates the addresses of members that have moved.

@@ -276,7 +276,7 @@ func (m *machine) verifyDigestReports(results []fsm.Result) {
 	}
 }
 
-// onlyDigestReports reports whether an entry's results consist only of digest claims.
+// onlyDigestReports reports whether an entry's results consist only of digest reports.
 func onlyDigestReports(results []fsm.Result) bool {
 	for i := range results {
 		if results[i].DigestReport == nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // Proposal is an item to append to the log, together with a callback for its result. It holds a
-// keepalive (Touch), a registered client's Request, or another Item. A proposal that has none of
+// Keepalive, a registered client's Request, or another Item. A proposal that has none of
 // these is a feature level upgrade or a tick.
 type Proposal struct {
 	// Caller determines the proposal's place in the queue. A keepalive needs none.

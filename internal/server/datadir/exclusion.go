@@ -13,10 +13,10 @@ import (
 	"github.com/kvonce/kvonce/internal/sys/durable"
 )
 
-// markTimeout is how long a failing node waits for a stalled disk to store a verdict.
+// markTimeout is how long a failing node waits for a stalled disk to store an exclusion.
 const markTimeout = 5 * time.Second
 
-// exclusionMark is the content of a verdict's file. The file is in the Raft directory, so that it
+// exclusionMark is the content of an exclusion's file. The file is in the Raft directory, so that it
 // moves with the data that it judges: a recovery sets both aside, and the latest data replaces
 // both.
 type exclusionMark struct {
@@ -42,8 +42,8 @@ func (d *Dir) StoreExclusion(err error) error {
 	return exclusionError(path, v.Reason)
 }
 
-// CheckExclusions returns an error if a stored verdict keeps this node out of its cluster. A file
-// that cannot be decoded counts too, because its name is enough to identify the verdict.
+// CheckExclusions returns an error if a stored exclusion keeps this node out of its cluster. A file
+// that cannot be decoded counts too, because its name is enough to identify the exclusion.
 func (d *Dir) CheckExclusions() error {
 	for _, kind := range replica.ExclusionKinds {
 		path := d.exclusionPath(kind)
@@ -78,11 +78,11 @@ func exclusionError(path, reason string) error {
 		"see docs/operations/troubleshooting.md before you delete it", reason, path)
 }
 
-// UnstoredError reports that a verdict is not on disk, so a restart would forget it.
+// UnstoredError reports that an exclusion is not on disk, so a restart would forget it.
 type UnstoredError struct {
 	Path string
 	Err  error
-	// Retry makes another attempt to store the verdict.
+	// Retry makes another attempt to store the exclusion.
 	Retry func() error
 }
 

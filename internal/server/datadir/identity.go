@@ -23,7 +23,7 @@ const (
 	walFormat   = 3 // the log is in raft-wal; an older version would not see the log and would vote without it
 )
 
-// ID identifies one incarnation of a data directory or a cluster. In JSON, it is encoded in
+// ID identifies a data directory or a cluster. In JSON, it is encoded in
 // hexadecimal.
 type ID fsm.ID
 

@@ -153,7 +153,7 @@ func (d *Dir) survivor(o *RecoverOptions) (*Survivor, error) {
 			s.Alone = string(m.ID) == s.ID
 		}
 	}
-	s.Alone = s.Alone && voters == 1 && s.Exclusion == nil // a node with a verdict cannot simply be started
+	s.Alone = s.Alone && voters == 1 && s.Exclusion == nil // a node with an exclusion cannot simply be started
 	return s, nil
 }
 

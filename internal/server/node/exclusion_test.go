@@ -17,7 +17,7 @@ import (
 )
 
 // A node that differs from the majority must not serve its state after a restart. As the last
-// survivor, it can still be recovered, and the verdict stays with the old cluster's data.
+// survivor, it can still be recovered, and the exclusion stays with the old cluster's data.
 func TestG6DivergedNodeStaysOutButCanBeRecovered(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()

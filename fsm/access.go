@@ -47,9 +47,6 @@ var accessFailures = [...]Failure{
 	access.NoAdministrator: NoAdministrator,
 }
 
-// monitorLevel is the feature level that adds the monitor permission.
-const monitorLevel = 3
-
 func grantsMonitor(c access.Change) bool {
 	return slices.ContainsFunc(c.Role.Grants, func(g access.Grant) bool { return g.Permission == access.Monitor })
 }

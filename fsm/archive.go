@@ -6,11 +6,6 @@ import (
 )
 
 const (
-	// archiveLevel is the feature level from which finished messages can be archived.
-	archiveLevel = 3
-	// sharesLevel is the feature level from which a per-consumer quota also limits each consumer's
-	// share of the inbox's quotas (inbox.Limits.Shares).
-	sharesLevel = 4
 	// maxRemovedBytes limits the amount of expired inbox data that one entry removes: removal stops
 	// once this amount is reached. This bounds how much the entry reads from the archive.
 	maxRemovedBytes = 8 * mib

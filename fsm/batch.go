@@ -10,11 +10,6 @@ import (
 )
 
 const (
-	// batchLevel is the feature level that adds [ProcessBatch].
-	batchLevel = 5
-	// leaseBatchLevel is the feature level from which a batch may also hold [inbox.Begin] and
-	// [inbox.Complete] calls.
-	leaseBatchLevel = 8
 	// batchMarker is the first byte of the response to a batch. No Failure has this value.
 	batchMarker = 0xfe
 	// maxBatchResponse bounds what a client must download before it can acknowledge any message.

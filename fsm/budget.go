@@ -12,7 +12,6 @@ const (
 	// From feature level budgetLevel on, once an entry's responses total responseBudget bytes, any
 	// remaining command that can return stored data is rejected. This rule affects replicated
 	// state, so it is tied to a feature level.
-	budgetLevel    = 3
 	responseBudget = 16 * mib
 	// At feature levels below budgetLevel, every command must run. Instead, large responses are
 	// dropped once an entry's responses exceed dropThreshold bytes.

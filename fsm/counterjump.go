@@ -16,8 +16,6 @@ import (
 // two restores. Second, a counter advances by less than 1,000,000 for each second that remains when
 // the clock error is subtracted from that interval.
 const (
-	// jumpLevel is the minimum feature level of a restored state.
-	jumpLevel = 3
 	// maxJump is the largest timestamp that a counter jumps to, and corresponds to the year 2223.
 	// It leaves 10^15 values below 2^53, which is the limit for exact integers in JavaScript and in
 	// many JSON parsers.

@@ -6,9 +6,6 @@ import (
 	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
-// ephemeralLevel is the feature level that adds ephemeral keys and locks.
-const ephemeralLevel = 3
-
 // ownedFlag is a bit in a record's deadline field. If it is set, the field holds the ID of the
 // client that owns the key instead of a deadline. An ephemeral key has no TTL, so the field can be
 // reused without changing the record format. Cluster time never reaches a value with this bit set.

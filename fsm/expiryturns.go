@@ -1,13 +1,8 @@
 package fsm
 
-const (
-	// fairExpiryLevel is the feature level from which a backlog of expired items delays only items
-	// of the same kind or, in the inbox, of the same consumer.
-	fairExpiryLevel = 4
-	// maxConsumersPerEntry limits how many consumers share the inbox's removal budget in one entry.
-	// The consumers that are the furthest behind are chosen.
-	maxConsumersPerEntry = 1024
-)
+// maxConsumersPerEntry limits how many consumers share the inbox's removal budget in one entry.
+// The consumers that are the furthest behind are chosen.
+const maxConsumersPerEntry = 1024
 
 // removeDueByKind removes up to the given number of expired items of each kind. The kinds that
 // messages create have the scaled budget.

@@ -42,9 +42,97 @@ const FeatureLevel = 8
 // still supports the lower levels, because old logs and continuous backups replay at their own.
 const MinServingLevel = 7
 
-// GenerationsLevel is the feature level from which the archive and the continuous backup may use
-// formats that divide the finished messages into immutable parts.
-const GenerationsLevel = 5
+// Level 2.
+const (
+	// integerLevel is the feature level that adds [TargetInteger] and [IncrementWithMin].
+	integerLevel = 2
+	// accessLevel is the feature level that adds [SetAccess] and the setting [RequireTLS].
+	accessLevel = 2
+)
+
+// Level 3.
+const (
+	// budgetLevel is the feature level from which an entry has a response budget; see responseBudget.
+	budgetLevel = 3
+	// jumpLevel is the minimum feature level of a restored state.
+	jumpLevel = 3
+	// monitorLevel is the feature level that adds the monitor permission.
+	monitorLevel = 3
+	// sourcesLevel is the feature level from which the stored response of a message lists its sources.
+	sourcesLevel = 3
+	// retentionLevel is the feature level that adds two behaviors: a consumer keeps its redelivery
+	// horizon when a later declaration omits it, and a change of http_key_retention_ms applies to
+	// stored keys immediately.
+	retentionLevel = 3
+	// retryLevel is the feature level that adds failure counts, and the inbox call kinds from
+	// [inbox.Release] to [inbox.ResumeAll].
+	retryLevel = 3
+	// archiveLevel is the feature level from which finished messages can be archived.
+	archiveLevel = 3
+	// ephemeralLevel is the feature level that adds ephemeral keys and locks.
+	ephemeralLevel = 3
+)
+
+// Level 4.
+const (
+	// fairExpiryLevel is the feature level from which a backlog of expired items delays only items
+	// of the same kind or, in the inbox, of the same consumer.
+	fairExpiryLevel = 4
+	// sharesLevel is the feature level from which a per-consumer quota also limits each consumer's
+	// share of the inbox's quotas (inbox.Limits.Shares).
+	sharesLevel = 4
+	// protectedQueueLevel is the feature level from which only joining a lock's queue creates a queue
+	// key, and no write changes the owner of one.
+	protectedQueueLevel = 4
+	// operatorLevel is the feature level that adds [ItemRegisterAs], [ExpireClients],
+	// [ResetClockMark] and the quota exemptions of operators' commands.
+	operatorLevel = 4
+	// wallTimeLevel is the feature level from which the state records anchors.
+	wallTimeLevel = 4
+	// stopLevel is the feature level that adds [inbox.Stop], [inbox.Unstop], [inbox.RetryCorrected],
+	// versions, and the rules of [inbox.Limits.TrackLeases].
+	stopLevel = 4
+)
+
+// Level 5.
+const (
+	// GenerationsLevel is the feature level from which the archive and the continuous backup may use
+	// formats that divide the finished messages into immutable parts.
+	GenerationsLevel = 5
+	// batchLevel is the feature level that adds [ProcessBatch].
+	batchLevel = 5
+)
+
+// Level 6.
+const (
+	// keptRetentionLevel is the feature level from which an omitted period never shortens
+	// deduplication.
+	keptRetentionLevel = 6
+	// intentLevel is the feature level that adds [inbox.Call.SequenceUnset], [inbox.Call.ElseBranch]
+	// and [inbox.Response.Resolved].
+	intentLevel = 6
+	// importLevel is the feature level that adds [ImportItems].
+	importLevel = 6
+)
+
+// Level 7.
+const (
+	// refreshLevel is the feature level that adds [PutKeepTTL] and [Refresh].
+	refreshLevel = 7
+)
+
+// Level 8.
+const (
+	// lastingRetentionLevel is the feature level from which undeclared consumers follow a raise of
+	// inbox_retention_ms, and from which an entity lasts while one of its messages waits for an operator.
+	lastingRetentionLevel = 8
+	// ledgerLevel is the feature level that adds [PutNext], [LessOrEqual], [GreaterOrEqual] and
+	// [Response.Key].
+	ledgerLevel = 8
+	// leaseBatchLevel is the feature level from which a batch may also hold [inbox.Begin] and
+	// [inbox.Complete] calls.
+	leaseBatchLevel = 8
+)
 
 // raiseLevelVersion is the first byte of an entry that raises the feature level. The new level
 // directly follows this byte, and all future versions must keep this layout.
@@ -115,8 +203,11 @@ func (k Kind) minLevel() atLevel {
 	if k >= PutEphemeral && k <= CheckLock {
 		return ephemeralLevel
 	}
-	if k == IncrementWithMin || k == SetAccess {
-		return 2
+	if k == IncrementWithMin {
+		return integerLevel
+	}
+	if k == SetAccess {
+		return accessLevel
 	}
 	return 1
 }
@@ -127,7 +218,7 @@ func (c *Compare) minLevel() atLevel {
 		return ledgerLevel
 	}
 	if c.Target == TargetInteger {
-		return 2
+		return integerLevel
 	}
 	return 1
 }

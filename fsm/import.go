@@ -6,9 +6,6 @@ import (
 	"github.com/kvonce/kvonce/fsm/inbox"
 )
 
-// importLevel is the feature level that adds [ImportItems].
-const importLevel = 6
-
 func isImport(command []byte) bool { return len(command) > 0 && Kind(command[0]) == ImportItems }
 
 // importItems imports each item on its own, and responds with one [inbox.ImportStatus] for each, as

@@ -5,18 +5,6 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// retryLevel is the feature level that adds failure counts, and the inbox call kinds from
-// [inbox.Release] to [inbox.ResumeAll].
-const retryLevel = 3
-
-// stopLevel is the feature level that adds [inbox.Stop], [inbox.Unstop], [inbox.RetryCorrected],
-// versions, and the rules of [inbox.Limits.TrackLeases].
-const stopLevel = 4
-
-// intentLevel is the feature level that adds [inbox.Call.SequenceUnset], [inbox.Call.ElseBranch]
-// and [inbox.Response.Resolved].
-const intentLevel = 6
-
 func isInboxCall(command []byte) bool { return len(command) > 0 && inbox.Kind(command[0]).Valid() }
 
 // callLevel returns the feature level that the optional fields of an inbox call require.

@@ -8,10 +8,6 @@ import (
 	"github.com/kvonce/kvonce/internal/state/cow"
 )
 
-// protectedQueueLevel is the feature level from which only joining a lock's queue creates a queue
-// key, and no write changes the owner of one.
-const protectedQueueLevel = 4
-
 // Values of [Response.Detail] that accompany InvalidCommand.
 const (
 	// DetailQueueKeyTTL means that a put tried to give a TTL to a key in a lock's queue.

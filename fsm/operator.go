@@ -10,9 +10,6 @@ import (
 // This file holds the remedies for a full client registry and a wrong clock, and the rules that
 // keep every remedy usable while a quota is exhausted.
 const (
-	// operatorLevel is the feature level that adds [ItemRegisterAs], [ExpireClients],
-	// [ResetClockMark] and the quota exemptions of operators' commands.
-	operatorLevel = 4
 	// MaxExpireClients is the maximum number of clients that one [ExpireClients] command names.
 	MaxExpireClients = 1000
 	// DetailRegistered accompanies InvalidCommand. It means that the command must be unregistered.

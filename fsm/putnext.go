@@ -5,10 +5,6 @@ import (
 	"fmt"
 )
 
-// ledgerLevel is the feature level that adds [PutNext], [LessOrEqual], [GreaterOrEqual] and
-// [Response.Key].
-const ledgerLevel = 8
-
 // The key of a PutNext consists of its prefix, the revision, and the operation's position in its
 // branch. Operations of one transaction share a revision, so only their positions order them.
 const (

@@ -1,8 +1,5 @@
 package fsm
 
-// refreshLevel is the feature level that adds [PutKeepTTL] and [Refresh].
-const refreshLevel = 7
-
 // DetailRefreshOwned is a value of [Response.Detail] that accompanies InvalidCommand. It means that
 // the key of a refresh is ephemeral or in a lock's queue.
 const DetailRefreshOwned = "refresh of an owned key"

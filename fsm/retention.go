@@ -1,25 +1,12 @@
 package fsm
 
-// retentionLevel is the feature level that adds two behaviors: a consumer keeps its redelivery
-// horizon when a later declaration omits it, and a change of http_key_retention_ms applies to
-// stored keys immediately.
-const retentionLevel = 3
-
 // keepsHorizons reports whether the state machine keeps the redelivery horizon of a consumer when a
 // later declaration omits it.
 func (s *State) keepsHorizons() bool { return s.Level() >= retentionLevel }
 
-// keptRetentionLevel is the feature level from which an omitted period never shortens
-// deduplication.
-const keptRetentionLevel = 6
-
 // keepsRetentions reports whether the state machine keeps a consumer's longer retention periods
 // when a later declaration omits them.
 func (s *State) keepsRetentions() bool { return s.Level() >= keptRetentionLevel }
-
-// lastingRetentionLevel is the feature level from which undeclared consumers follow a raise of
-// inbox_retention_ms, and from which an entity lasts while one of its messages waits for an operator.
-const lastingRetentionLevel = 8
 
 // applyRetentionSettings applies the current retention settings to the stored keys. Below
 // retentionLevel, that of Idempotency-Keys takes effect only when the same user and route store a new

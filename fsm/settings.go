@@ -133,7 +133,7 @@ func (s Setting) minLevel() atLevel {
 		return archiveLevel
 	}
 	if s >= RequireTLS {
-		return 2
+		return accessLevel
 	}
 	return 1
 }

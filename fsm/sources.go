@@ -5,9 +5,6 @@ import (
 	"github.com/kvonce/kvonce/internal/state/canon"
 )
 
-// sourcesLevel is the feature level from which the stored response of a message lists its sources.
-const sourcesLevel = 3
-
 // sourcesMarker is the first byte of a response that lists its sources. No Failure has this value.
 const sourcesMarker = 0xff
 

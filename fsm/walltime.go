@@ -13,8 +13,6 @@ import (
 // show when something happened. The state therefore records each change of the offset between
 // cluster time and wall time. That dates every record, also in the archive, without enlarging it.
 const (
-	// wallTimeLevel is the feature level from which the state records anchors.
-	wallTimeLevel = 4
 	// anchorTolerance is how far the offset may change without a new anchor, in milliseconds. It is
 	// the precision of [State.WallAt].
 	anchorTolerance = second

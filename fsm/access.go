@@ -63,7 +63,7 @@ func (s *State) setAccess(changes []access.Change) *Response {
 		return failed(accessFailures[reason], 0, detail)
 	}
 	old := s.access
-	s.oldAccess = &old
+	s.scratch.oldAccess = &old
 	s.access = newAccessState(next)
 	return &Response{Succeeded: true}
 }

@@ -49,8 +49,8 @@ func (e *UndecodableEntryError) Unwrap() error { return e.Err }
 // results of the items. A group produces one result per request. Any error is a [*UndecodableEntryError], in
 // which case the entry has no effect and no results.
 func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
-	if s.workspace == nil {
-		s.workspace = new(workspace)
+	if s.scratch.workspace == nil {
+		s.scratch.workspace = new(workspace)
 	}
 	s.index, s.term = index, term
 	s.keys.clearMutations()
@@ -116,7 +116,7 @@ type applier struct {
 // beginEvaluation prepares and returns the evaluation of the next command. Only one evaluation is active
 // at a time.
 func (a *applier) beginEvaluation(client uint64, salt, command []byte) *evaluation {
-	a.state.caller = client
+	a.state.scratch.caller = client
 	a.running = evaluation{
 		state:      a.state,
 		salt:       salt,

@@ -112,9 +112,9 @@ func (e *evaluation) runCalls(calls [][]byte, space uint64) []byte {
 	out := make([]byte, 0, 32*len(calls))
 	out = append(out, batchMarker)
 	out = canon.AppendUint(out, uint64(len(calls)))
-	s.valueBytes = 0
+	s.scratch.valueBytes = 0
 	for i, call := range calls {
-		if s.valueBytes >= maxBatchValueBytes {
+		if s.scratch.valueBytes >= maxBatchValueBytes {
 			out = append(out, callNotRun)
 			continue
 		}
@@ -126,8 +126,8 @@ func (e *evaluation) runCalls(calls [][]byte, space uint64) []byte {
 		}
 
 		response := s.decodeAndRun(call)
-		s.scratch = response.append(s.scratch[:0])
-		withResponse := canon.AppendBytes(out, s.scratch)
+		s.scratch.encoding = response.append(s.scratch.encoding[:0])
+		withResponse := canon.AppendBytes(out, s.scratch.encoding)
 		laterCalls := len(calls) - i - 1
 		if uint64(len(withResponse)+laterCalls) > space {
 			e.Discard()
@@ -137,7 +137,7 @@ func (e *evaluation) runCalls(calls [][]byte, space uint64) []byte {
 
 		rejected := response.Inbox == nil
 		settled := !rejected && response.Inbox.Status.Settled()
-		if s.call.Entity != "" && !settled {
+		if s.scratch.call.Entity != "" && !settled {
 			unsettled[entityOf(call)] = true
 		}
 		if rejected {

@@ -101,8 +101,8 @@ func TestLaterCallsDoNotOverwriteEarlierResponses(t *testing.T) {
 			require.Equal(t, original.Encode(), got.Encode(), "call %d", i)
 		}
 	}
-	require.Zero(t, *w.s.workspace, "the workspace must not keep the entry in memory")
-	require.Nil(t, w.s.Copy().workspace, "a copy may apply entries in another goroutine")
+	require.Zero(t, *w.s.scratch.workspace, "the workspace must not keep the entry in memory")
+	require.Nil(t, w.s.Copy().scratch.workspace, "a copy may apply entries in another goroutine")
 }
 
 func TestBatchSkipsAnEntityBehindAMessageThatNeedsARetry(t *testing.T) {

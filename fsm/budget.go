@@ -49,7 +49,7 @@ func (a *applier) rejectRequestOverBudget(group *Group, request *Request) bool {
 
 // returnsData reports whether the response to a command can contain stored values or results.
 func (s *State) returnsData(encoded []byte) bool {
-	defer s.resetCall()
+	defer s.scratch.resetCall()
 	command, err := s.decode(encoded)
 	if err != nil {
 		return false

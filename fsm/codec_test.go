@@ -154,14 +154,13 @@ func TestG6DigestCoversEveryField(t *testing.T) {
 	})
 }
 
-// The digest covers every field of the state except the log position, per-command scratch data and
-// metrics.
+// The digest covers every replicated field except the log position.
 func TestG6DigestCoversTheState(t *testing.T) {
 	tables := map[string]bool{"nodes": true, "keys": true, "clients": true, "inbox": true, "access": true, "anchors": true}
-	excluded := map[string]bool{"index": true, "term": true, "entryWall": true, "oldSettings": true, "oldAccess": true, "workspace": true, "scratch": true,
-		"expired": true, "caller": true, "valueBytes": true}
+	excluded := map[string]bool{"index": true, "term": true}
 	s := stateWithAllRecordKinds(t)
-	typ := reflect.TypeFor[State]()
+	require.Equal(t, 4, reflect.TypeFor[State]().NumField(), "a field that outlives an entry belongs in replicated")
+	typ := reflect.TypeFor[replicated]()
 	for i := range typ.NumField() {
 		name := typ.Field(i).Name
 		if tables[name] || excluded[name] {

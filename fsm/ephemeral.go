@@ -124,16 +124,16 @@ func (k *keyspace) removeAllOwned(now uint64) {
 
 // putEphemeral writes a key that belongs to the client whose request is being evaluated.
 func (s *State) putEphemeral(key string, old *record, value []byte) *Response {
-	if s.caller == 0 {
+	if s.scratch.caller == 0 {
 		return failed(InvalidCommand, 0, "ephemeral")
 	}
 	if s.keepsOwner(old) {
 		return s.write(key, old, value, old.deadline)
 	}
 	limit := s.settings[EphemeralKeys]
-	alreadyOwned := ownerOf(old.deadline) == s.caller
-	if !alreadyOwned && !s.keys.ownsFewerThan(s.caller, limit) {
+	alreadyOwned := ownerOf(old.deadline) == s.scratch.caller
+	if !alreadyOwned && !s.keys.ownsFewerThan(s.scratch.caller, limit) {
 		return failed(EphemeralFull, limit, "ephemeral")
 	}
-	return s.write(key, old, value, ownedFlag|s.caller)
+	return s.write(key, old, value, ownedFlag|s.scratch.caller)
 }

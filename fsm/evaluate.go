@@ -59,37 +59,37 @@ func (e *evaluation) Evaluate() (registry.Outcome, []byte) {
 // encodeResponse returns the canonical encoding of a response. The returned slice has no spare
 // capacity, because many responses are retained for a long time.
 func (s *State) encodeResponse(response *Response) []byte {
-	s.scratch = response.append(s.scratch[:0])
-	return clone(s.scratch)
+	s.scratch.encoding = response.append(s.scratch.encoding[:0])
+	return clone(s.scratch.encoding)
 }
 
 // Keep implements registry.Command.
 func (e *evaluation) Keep() {
 	s := e.state
 	s.keys.keep(s.time, EventDelete)
-	settingsChanged := s.oldSettings != nil
+	settingsChanged := s.scratch.oldSettings != nil
 	if settingsChanged {
 		s.applyRetentionSettings()
 	}
-	s.oldSettings = nil
-	s.oldAccess = nil
-	s.inbox.Commit(&s.message.Change)
-	s.resetCall()
+	s.scratch.oldSettings = nil
+	s.scratch.oldAccess = nil
+	s.inbox.Commit(&s.scratch.decision.Change)
+	s.scratch.resetCall()
 }
 
 // Discard implements registry.Command.
 func (e *evaluation) Discard() {
 	s := e.state
 	s.keys.discard()
-	if s.oldSettings != nil {
-		s.settings = *s.oldSettings
-		s.oldSettings = nil
+	if s.scratch.oldSettings != nil {
+		s.settings = *s.scratch.oldSettings
+		s.scratch.oldSettings = nil
 	}
-	if s.oldAccess != nil {
-		s.access = *s.oldAccess
-		s.oldAccess = nil
+	if s.scratch.oldAccess != nil {
+		s.access = *s.scratch.oldAccess
+		s.scratch.oldAccess = nil
 	}
-	s.resetCall()
+	s.scratch.resetCall()
 }
 
 // decodeAndRun runs a command. Its effects remain pending in the state until they are kept or
@@ -182,7 +182,7 @@ func (s *State) setSettings(changes []Change) *Response {
 		return failed(InvalidSetting, 0, err.Name) // the error text must not become replicated state
 	}
 	old := s.settings
-	s.oldSettings = &old
+	s.scratch.oldSettings = &old
 	s.settings = next
 	return &Response{Succeeded: true}
 }
@@ -240,7 +240,7 @@ func (s *State) ops(ops []Op, response *Response) *Response {
 			result.Keys = nil
 		}
 		readBytes += size
-		s.valueBytes += size
+		s.scratch.valueBytes += size
 	}
 	return response
 }
@@ -458,7 +458,7 @@ func (s *State) append(o *Op, key string, old *record, out *OpResult) *Response 
 
 // write stores a new record for key, replacing the old record.
 func (s *State) write(key string, old *record, value []byte, deadline uint64) *Response {
-	s.valueBytes += uint64(len(value))
+	s.scratch.valueBytes += uint64(len(value))
 	if limit := s.settings[MaxValueBytes]; uint64(len(value)) > limit {
 		return failed(ValueTooLarge, limit, "value")
 	}

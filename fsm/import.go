@@ -12,7 +12,7 @@ func isImport(command []byte) bool { return len(command) > 0 && Kind(command[0])
 // the result of an inbox call. Like the remedies, it cannot be rolled back and must be
 // unregistered.
 func (s *State) importItems(items [][]byte) *Response {
-	if s.caller != 0 {
+	if s.scratch.caller != 0 {
 		return failed(InvalidCommand, 0, DetailRegistered)
 	}
 	limits := s.importLimits()

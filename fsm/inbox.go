@@ -35,8 +35,8 @@ func (s *State) inboxCall(command *Command, tooLarge bool) *Response {
 	}
 	limits := s.inboxLimitsFor(command.Kind)
 	at := inbox.Moment{Time: s.time, Wall: s.wall, EntryWall: s.entryWall, Index: s.index}
-	s.message = s.inbox.Decide(at, &limits, call) // The decision is pending until evaluation.Keep.
-	decision := &s.message
+	decision := &s.scratch.decision // It is pending until evaluation.Keep commits its change.
+	*decision = s.inbox.Decide(at, &limits, call)
 	switch {
 	case decision.Problem != nil:
 		return inboxFailure(decision.Problem)
@@ -96,15 +96,15 @@ func (s *State) respondWithoutRunning(decision *inbox.Decision) *Response {
 // fitsResponseLimit reports whether a response is within the maximum response size.
 func (s *State) fitsResponseLimit(response *Response) bool {
 	limits := s.settings.limits()
-	s.scratch = response.append(s.scratch[:0])
-	return registry.ResponseOverhead+uint64(len(s.scratch)) <= limits.MaxResponse()
+	s.scratch.encoding = response.append(s.scratch.encoding[:0])
+	return registry.ResponseOverhead+uint64(len(s.scratch.encoding)) <= limits.MaxResponse()
 }
 
 // runMessageTxn runs a message's transaction and stores the response in the message's record.
 func (s *State) runMessageTxn(decision *inbox.Decision, command *Command, limits *inbox.Limits) *Response {
 	call := command.Inbox
 	sizeBefore := s.keys.keys.Size()
-	response := s.txn(&command.Txn, s.messageResponse())
+	response := s.txn(&command.Txn, s.scratch.messageResponse())
 	response = s.enforceKeySpaceQuota(sizeBefore, response)
 	if response.Failure != NoFailure {
 		return response

@@ -36,7 +36,7 @@ func LockRange(name []byte) (start, end string) {
 // joinLock appends the calling client to a lock's queue. The result contains the fencing token and
 // the nearest preceding keys.
 func (s *State) joinLock(o *Op, out *OpResult) *Response {
-	if client, ok := s.clients.Client(s.caller); ok && client.TTL > MaxLockTTL {
+	if client, ok := s.clients.Client(s.scratch.caller); ok && client.TTL > MaxLockTTL {
 		return failed(InvalidCommand, MaxLockTTL, "client ttl_ms")
 	}
 	if s.time < s.locksFrom {

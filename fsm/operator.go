@@ -42,7 +42,7 @@ func (a *applier) limitsFor(command []byte) registry.Limits {
 // slot. Their effects cannot be rolled back, so they must be unregistered: an unregistered command
 // with a small, successful response is always kept.
 func (s *State) runRemedy(c *Command) *Response {
-	if s.caller != 0 {
+	if s.scratch.caller != 0 {
 		return failed(InvalidCommand, 0, DetailRegistered)
 	}
 	if c.Kind == ExpireClients {

@@ -26,7 +26,7 @@ func (s *State) refresh(o *Op, old *record, out *OpResult) *Response {
 		return failed(InvalidCommand, 0, DetailRefreshOwned)
 	case old.exists():
 		out.Number = 1
-		s.valueBytes += uint64(len(old.value)) // the value is copied into the new record
+		s.scratch.valueBytes += uint64(len(old.value)) // the value is copied into the new record
 		s.keys.setDeadline(*old, s.time+o.TTL)
 	}
 	return nil

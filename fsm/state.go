@@ -11,14 +11,29 @@ import (
 // maxStep is the maximum amount by which one entry advances cluster time, in milliseconds.
 const maxStep = 2 * second
 
-// State is the replicated state. Create it with [New] and change it with [State.Apply]. It is not
-// safe for concurrent use, even for reads, but any number of goroutines may read a [State.Copy].
+// State is the state machine. Create it with [New] and change it with [State.Apply]. It is not safe
+// for concurrent use, even for reads, but any number of goroutines may read a [State.Copy].
 type State struct {
+	replicated
+
+	// Neither snapshots nor the digest include the remaining fields.
+
+	// scratch is the working memory of the command that is being evaluated.
+	scratch scratch
+	// entryWall is the wall time of the entry that is being applied or was applied last. Each entry
+	// sets it before any command reads it.
+	entryWall uint64
+	// expired counts the records that this process has removed, by kind; see [State.Expired].
+	expired [kindAccess + 1]uint64
+}
+
+// replicated is the part of a [State] that is equal on all nodes after the same entry. A snapshot
+// stores each field, and the digest covers each except the log position.
+type replicated struct {
 	// The log position and the clocks. Times are in milliseconds.
 	index, term uint64  // position of the last applied entry
 	time        uint64  // cluster time; never decreases
 	wall        uint64  // highest leader wall time; only ResetClockMark lowers it
-	entryWall   uint64  // wall time of the entry being applied; not stored in snapshots
 	anchors     anchors // wall times of cluster times; see WallAt
 
 	// The cluster's identity and history. Copies of the state share the two slices, so their
@@ -38,39 +53,25 @@ type State struct {
 	locksFrom uint64 // cluster time before which no lock is granted; 0 unless restored
 	clients   *registry.Registry
 	inbox     *inbox.Inbox
-
-	// The values to restore if the pending command is discarded. Each is nil unless that command
-	// has replaced the value, so both are nil between commands.
-	oldSettings *Settings
-	oldAccess   *accessState
-
-	// Working memory for evaluating commands. Neither snapshots nor the digest include it.
-	*workspace        // nil until this copy of the state applies an entry
-	caller     uint64 // the client whose command is being evaluated, or 0 if it is unregistered
-	scratch    []byte // buffer for encoding responses
-	valueBytes uint64 // stored data that transactions have read or written; each batch resets it
-
-	expired [kindAccess + 1]uint64 // expiry counts by record kind; not replicated; see Expired
 }
 
 // New returns the empty state that a cluster starts from.
 func New() *State {
-	return &State{
+	return &State{replicated: replicated{
 		settings: preGenesisSettings(),
 		access:   newAccessState(&access.Rules{}),
 		nodes:    cow.NewTable[string, *Node](kindNode, func(a, b string) bool { return a < b }),
 		keys:     newKeyspace(),
 		clients:  registry.New(),
 		inbox:    inbox.New(),
-	}
+	}}
 }
 
 // Copy returns an independent copy of the state in O(1). Copying counts as a write to s, so only
 // the goroutine that owns s may call it.
 func (s *State) Copy() *State {
 	copied := *s
-	copied.workspace = nil
-	copied.scratch = nil
+	copied.scratch = scratch{}
 	copied.nodes = s.nodes.Copy()
 	copied.keys = s.keys.copy()
 	copied.clients = s.clients.Copy()

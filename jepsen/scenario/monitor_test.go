@@ -23,7 +23,7 @@ func TestMonitorMatchesCurrentLogMessages(t *testing.T) {
 		{"internal/replica/clockskew.go", `log\.Error\("(.*?)"`, true},
 		{"internal/replica/digest.go", `log\.Error\("(.*?)"`, false},
 		{"internal/replica/machine.go", `log\.Error\("(.*?)"`, false},
-		{"internal/replica/machine.go", `NewVerdict\(Diverged, "(.*%016x.*?)"`, false},
+		{"internal/replica/machine.go", `NewExclusion\(Diverged, "(.*%016x.*?)"`, false},
 	} {
 		source, err := os.ReadFile(filepath.Join("../..", c.file))
 		require.NoError(t, err)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 	"github.com/kvonce/kvonce/jepsen/planted"
 )
 
@@ -22,6 +23,7 @@ func TestRemovingDuplicateCheckFailsG1Tests(t *testing.T) {
 	defer cancel()
 	overlay, err := planted.Overlay("no-duplicate-check", t.TempDir())
 	require.NoError(t, err)
+	testcache.DependsOnBuild(t, "..", "-test", "./registry", "./fsm")
 	test := exec.CommandContext(ctx, "go", "test", "-count=1", "-vet=off", overlay, "-run", "^TestG1", "./registry", "./fsm",
 		"-rapid.nofailfile", "-rapid.shrinktime=1s")
 	test.Dir = ".."

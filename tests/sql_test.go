@@ -27,7 +27,6 @@ const afterFailure = 5 * time.Second
 // TestSQLOnSQLite runs the quick tests of the SQL inbox, outbox and middleware that need only Go.
 // They are all in the root package of that module.
 func TestSQLOnSQLite(t *testing.T) {
-	testcache.DependsOn(t, "..") // The tests also read the manual.
 	r, err := run(t, compile(t))
 	if err != nil {
 		t.Fatalf("the SQL tests failed (%v; they are killed %v after a failure)\n"+
@@ -39,6 +38,7 @@ func TestSQLOnSQLite(t *testing.T) {
 
 // compile builds the tests separately, because killing "go test" would leave their process running.
 func compile(t *testing.T) (binary string) {
+	testcache.DependsOnBuild(t, "sql", "-test", ".")
 	binary = filepath.Join(t.TempDir(), "sql.test.exe") // Windows needs the suffix.
 	cmd := exec.Command("go", "-C", "sql", "test", "-c", "-vet=off", "-o", binary)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -51,7 +51,8 @@ func run(t *testing.T, binary string) (*report, error) {
 	ctx, kill := context.WithCancel(t.Context())
 	defer kill()
 	// The cases mostly wait. The timeout precedes that of this test, and shows where a case hangs.
-	cmd := exec.CommandContext(ctx, binary, "-test.v=test2json", "-test.parallel=16", "-test.timeout=5m")
+	cmd := exec.CommandContext(ctx, binary, "-test.v=test2json", "-test.parallel=16", "-test.timeout=5m",
+		testcache.DependsOnTestBinary(t, "sql"))
 	cmd.Dir, cmd.Env = "sql", environment(t)
 	output, err := cmd.StdoutPipe()
 	require.NoError(t, err)

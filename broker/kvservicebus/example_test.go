@@ -20,6 +20,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 func TestGuideQuotesTheExample(t *testing.T) {
@@ -31,6 +32,7 @@ func TestExampleDebitsOnce(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	program := filepath.Join(t.TempDir(), "example.exe")
+	testcache.DependsOnBuild(t, "../../examples", "./servicebus")
 	output, err := exec.Command("go", "build", "-C", "../../examples", "-ldflags=-s", "-o", program, "./servicebus").CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	endpoints := clustertest.Start(t, localcluster.Config{Nodes: 1}).Endpoints()

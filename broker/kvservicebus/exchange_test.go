@@ -13,6 +13,7 @@ import (
 	"github.com/kvonce/kvonce/broker/kvservicebus"
 	"github.com/kvonce/kvonce/client/sqloutbox"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 // Each script checks the server with one of Microsoft's other SDKs. It reads the adapter's events and
@@ -35,6 +36,7 @@ func TestExchangeWithOtherSDKs(t *testing.T) {
 		body := bytes.Repeat([]byte("é"), 50_000) // more than one frame
 		require.NoError(t, kvservicebus.NewPublisher(f.config.Client)(f.ctx, sqloutbox.Event{Key: "支払い", Topic: queue, Body: body}))
 
+		testcache.DependsOn(t, command[1])
 		script := exec.CommandContext(f.ctx, command[0], command[1], f.ConnectionString(), sqloutbox.KeyHeader)
 		script.Env = append(os.Environ(), "NODE_PATH="+modules)
 		output, err := script.CombinedOutput()

@@ -12,6 +12,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 	"github.com/kvonce/kvonce/internal/testkit/smqserver"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 // Each script checks the event in the queue "events", and sends an answer to "answers". The server
@@ -23,6 +24,7 @@ func TestExchangeWithAlibabaSDKs(t *testing.T) {
 	if _, err := os.Stat(installed); err != nil {
 		t.Skip("KVONCE_TEST_BROKERS does not have Alibaba's SDKs; .ci/run installs them")
 	}
+	testcache.DependsOn(t, "testdata/sdks")
 	for _, sdk := range []struct {
 		program, script string
 		encoding        kvsmq.Encoding

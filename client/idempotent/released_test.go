@@ -22,6 +22,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 // instance is a process of testdata/service, and the options with which it serves a request.
@@ -40,6 +41,7 @@ type reply struct {
 }
 
 func startInstance(t *testing.T, moduleDir, pkg string) instance {
+	testcache.DependsOnBuild(t, moduleDir, pkg)
 	program := filepath.Join(t.TempDir(), "service")
 	out, err := exec.CommandContext(t.Context(), "go", "build", "-C", moduleDir, "-trimpath", "-o", program, pkg).CombinedOutput()
 	require.NoError(t, err, "%s", out)

@@ -16,6 +16,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 // Every code block marked "run" in the docs must succeed, and its output must match the
@@ -85,6 +86,7 @@ func checkOutputs(t *testing.T, blocks []doctest.Block, outputs []string) {
 func TestDocumentedBenchmark(t *testing.T) {
 	slow.Test(t)
 	command := doctest.Commands(t, "bench/README.md", "inbox-benchmark")[0]
+	testcache.DependsOnBuild(t, doctest.Path(t, "."), "-test", "./internal/cli/localcluster", "./cmd/kvnode")
 	cmd := exec.Command("sh", "-c", command+" -benchtime 2000x")
 	cmd.Dir = doctest.Path(t, ".")
 	out, err := cmd.CombinedOutput()

@@ -30,6 +30,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/s3server"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 const containersPage = "docs/operations/containers.md"
@@ -112,6 +113,7 @@ func newImage(t *testing.T) *image {
 	i := &image{root: t.TempDir(), env: strings.Fields(instruction(t, file, "ENV"))}
 	require.NoError(t, os.Chmod(i.root, 0o755))
 	build := regexp.MustCompile(`CGO_ENABLED=0 go build .*`).FindString(file)
+	testcache.DependsOnBuild(t, repository, "./cmd/...")
 	cmd := exec.Command("sh", "-c", strings.ReplaceAll(build, "/out/", i.root+"/usr/bin/"))
 	cmd.Dir = "../.."
 	out, err := cmd.CombinedOutput()

@@ -19,6 +19,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 const deploy = "../../deploy/"
@@ -156,6 +157,7 @@ func promtool(t *testing.T, args ...string) {
 	if _, err := exec.LookPath("promtool"); err != nil {
 		t.Skip("promtool isn't installed: it is in the Debian package prometheus")
 	}
+	testcache.DependsOn(t, deploy+"alerts.yaml", deploy+"alerts_test.yaml")
 	out, err := exec.Command("promtool", args...).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 }

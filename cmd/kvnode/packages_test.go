@@ -14,6 +14,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 // nfpm is the tool that goreleaser uses to build the packages described in .goreleaser.yaml.
@@ -38,6 +39,7 @@ func releasedSource(t *testing.T, commit string) string {
 
 // makePackages builds the deb and rpm packages of a source tree, and returns the path of the deb.
 func makePackages(t *testing.T, source string, programs released.Programs, version string) string {
+	testcache.DependsOn(t, deploy, repository+"/.goreleaser.yaml", repository+"/LICENSE") // or copies of them
 	text, err := os.ReadFile(filepath.Join(source, ".goreleaser.yaml"))
 	require.NoError(t, err)
 	var release struct {

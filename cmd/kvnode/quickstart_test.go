@@ -15,11 +15,13 @@ import (
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 // The example commands printed by "kvnode local" work when pasted, even with non-default ports.
 func TestPrintedCommandsWork(t *testing.T) {
 	slow.Test(t)
+	testcache.DependsOnBuild(t, repoRoot, "./cmd/kvclient") // The commands run it with "go run".
 	l := newLocal(t, 1)
 	for _, c := range []struct {
 		flags    []string

@@ -14,6 +14,7 @@ import (
 
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 // The manual describes this tree, so the README must not install any other version.
@@ -32,6 +33,7 @@ func TestReadmeInstallsTheVersionThatTheManualDescribes(t *testing.T) {
 		require.NoError(t, err, "%s", out)
 		return string(out)
 	}
+	testcache.DependsOn(t, root)
 	run("git", "clone", "--quiet", root, ".")
 	source, err := os.ReadFile(filepath.Join(clone, "internal/cli/version.go"))
 	require.NoError(t, err)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 // If a change to kvonce breaks the patch of a planted fault, this test names the fault to update.
@@ -104,6 +105,7 @@ func TestCompileReportsFaultsThatDoNotBuild(t *testing.T) {
 		require.NoError(t, err)
 		faults = append(faults, f)
 	}
+	testcache.DependsOnBuild(t, "../..", "-test", "./client", "./internal/wire/codes")
 	err := Compile(t.Context(), faults...)
 	require.ErrorContains(t, err, "planted fault lacks-a-name does not compile: ")
 	require.ErrorContains(t, err, "undefined: missing")

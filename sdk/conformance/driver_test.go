@@ -19,6 +19,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 const (
@@ -59,6 +60,8 @@ func installedWithJava(t *testing.T) installation {
 	if in.python == "" && in.nodeDir == "" && in.classpath == "" {
 		t.Skipf("set %s, %s or %s, or run .ci/sdk or .ci/java", pythonVariable, nodeVariable, javaVariable)
 	}
+	// The drivers, guides and applications read files of most directories.
+	testcache.DependsOn(t, doctest.Path(t, "."))
 	return in
 }
 

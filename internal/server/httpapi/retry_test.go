@@ -18,6 +18,7 @@ import (
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 // G1, G3 over HTTP: a write with an Idempotency-Key can be retried through any node while leaders
@@ -121,6 +122,7 @@ func testPython(t *testing.T, c *localcluster.Cluster) {
 		return
 	}
 	args := []string{"../../../examples/python/payments.py"}
+	testcache.DependsOn(t, args[0])
 	for _, n := range c.Nodes() {
 		args = append(args, n.HTTPAddress())
 	}

@@ -87,7 +87,9 @@ func build(t testing.TB, command string, flags []string) string {
 	listed, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	require.NoError(t, err)
 	source := strings.TrimSpace(string(listed))
-	testcache.DependsOn(t, source)
+	// The flag -race would need cgo here, and changes only the standard library's files.
+	listFlags := slices.DeleteFunc(slices.Clone(flags), func(flag string) bool { return flag == "-race" })
+	testcache.DependsOnBuild(t, source, append(listFlags, "./cmd/"+command)...)
 	dir := filepath.Join(root(t), fmt.Sprint("build", len(binaries.built)))
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	path := filepath.Join(dir, command)

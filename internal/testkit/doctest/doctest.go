@@ -50,9 +50,9 @@ func Path(t testing.TB, name string) string {
 	dir, err := os.Getwd()
 	require.NoError(t, err)
 	for {
-		// Look for CONTRIBUTING.md rather than go.mod, because nested modules have a go.mod file
-		// too.
-		if _, err := os.Stat(filepath.Join(dir, "CONTRIBUTING.md")); err == nil {
+		// Nested modules have a go.mod file too. An edit of the file that marks the root reruns every
+		// caller, so it is not a page.
+		if _, err := os.Stat(filepath.Join(dir, "Makefile")); err == nil {
 			return filepath.Join(dir, name)
 		}
 		require.NotEqual(t, dir, filepath.Dir(dir), "the working directory is outside the repository")

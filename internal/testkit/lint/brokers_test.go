@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 )
 
 func TestBrokerLibraryIsLinkedOnlyByItsAdapter(t *testing.T) {
@@ -24,6 +25,7 @@ func TestBrokerLibraryIsLinkedOnlyByItsAdapter(t *testing.T) {
 	for adapter := range libraries {
 		args = append(args, module+adapter)
 	}
+	testcache.DependsOn(t, root)
 	out, err := exec.Command("go", args...).Output()
 	require.NoError(t, err)
 	require.Contains(t, string(out), module+"client [")

@@ -6,7 +6,6 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
-	"path"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -15,12 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// constantsOf returns the exported constants of a type in a top-level package, keyed by name. It
+// constantsOf returns the exported constants of a type in this module, keyed by name. It
 // reads the source code, so it finds new constants automatically.
 func constantsOf[T ~uint8](t *testing.T) map[string]T {
 	t.Helper()
 	typ := reflect.TypeFor[T]()
-	scope := declarations(t, filepath.Join("..", "..", "..", path.Base(typ.PkgPath())))
+	dir := strings.TrimPrefix(typ.PkgPath(), "github.com/kvonce/kvonce/")
+	scope := declarations(t, filepath.Join("..", "..", "..", dir))
 	all := map[string]T{}
 	for _, name := range scope.Names() {
 		if c, ok := scope.Lookup(name).(*types.Const); ok && c.Exported() && c.Type() == scope.Lookup(typ.Name()).Type() {

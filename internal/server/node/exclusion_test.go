@@ -26,8 +26,8 @@ func TestG6DivergedNodeStaysOutButCanBeRecovered(t *testing.T) {
 	c.mustPut("k", "v")
 	k := m.node.replica.Load()
 	view := k.View()
-	creds := fsm.DigestReport{Index: view.Index(), Sum: view.Digest() + 1, Scheme: fsm.DigestScheme}
-	k.Propose(replica.Proposal{Item: &fsm.Item{Kind: fsm.ItemDigestReport, DigestReport: creds}, Reply: func(fsm.Result, error) {}})
+	report := fsm.DigestReport{Index: view.Index(), Sum: view.Digest() + 1, Scheme: fsm.DigestScheme}
+	k.Propose(replica.Proposal{Item: &fsm.Item{Kind: fsm.ItemDigestReport, DigestReport: report}, Reply: func(fsm.Result, error) {}})
 	require.Eventually(t, func() bool { return len(m.ended) > 0 }, testTimeout, poll)
 	require.Equal(t, ExitDoNotRestart, ExitCode(c.halt(m)))
 	require.NoError(t, k.Shutdown(testContext(t)))

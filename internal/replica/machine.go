@@ -1,10 +1,7 @@
 package replica
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -18,7 +15,6 @@ import (
 	"github.com/kvonce/kvonce/fsm/inbox"
 	"github.com/kvonce/kvonce/internal/replica/watch"
 	"github.com/kvonce/kvonce/internal/sys/faultpoint"
-	"github.com/kvonce/kvonce/internal/sys/progress"
 )
 
 // machine adapts the state machine to Raft. Only Raft's apply goroutine and the archiver modify the
@@ -80,75 +76,6 @@ func newMachine(log *slog.Logger, prepareLevel func(uint64) error, fatal func(er
 		latency:       newLatencyHistogram("apply", "Time to apply one batch of log entries to the state machine, in seconds.")}
 	m.publish()
 	return m
-}
-
-// View returns the immutable state after the last applied batch.
-func (m *machine) View() *fsm.State { return m.view.Load() }
-
-// SinceLastEntry returns how long ago this node applied its newest entry, on the monotonic clock.
-// At least that much time has passed since the cluster time of any view that the caller already has.
-func (r *Replica) SinceLastEntry() time.Duration { return time.Since(*r.machine.advancedAt.Load()) }
-
-func (m *machine) publish() {
-	view := m.state.Copy()
-	if old := m.View(); old == nil || old.Index() != view.Index() {
-		m.advancedAt.Store(new(time.Now()))
-	}
-	if m.archiver != nil {
-		defer m.archiver.observe(view)
-	}
-	if m.beforePublish != nil {
-		m.beforePublish(view)
-	}
-	m.notifyWatchers(m.view.Swap(view), view)
-	m.wakeWaiters()
-}
-
-// wakeWaiters makes the callers of nextPublish check their conditions again.
-func (m *machine) wakeWaiters() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	close(m.changed)
-	m.changed = make(chan struct{})
-}
-
-// notifyWatchers sends the pending key changes to watchers. It runs after the view is published, so
-// that events are never checked against permissions from an older state.
-func (m *machine) notifyWatchers(old, view *fsm.State) {
-	mutations := m.mutations
-	m.mutations, m.mutationBytes = nil, 0
-	if m.watches == nil {
-		return
-	}
-	if old.Revision() != view.Revision() {
-		m.watches.Publish(mutations, view.Revision())
-	}
-	if old.Access() != view.Access() {
-		m.watches.WakeAll()
-	}
-}
-
-// nextPublish returns a channel that is closed when the next view is published.
-func (m *machine) nextPublish() <-chan struct{} {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.changed
-}
-
-// WaitApplied waits for a view that includes the entry at index, and returns that view. The entry
-// must be a command.
-func (m *machine) WaitApplied(ctx context.Context, index uint64) (*fsm.State, error) {
-	for {
-		next := m.nextPublish()
-		if v := m.View(); v.Index() >= index {
-			return v, nil
-		}
-		select {
-		case <-next:
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
 }
 
 // ApplyBatch implements raft.BatchingFSM. It returns one response per entry, even for the
@@ -288,66 +215,3 @@ func onlyDigestReports(results []fsm.Result) bool {
 
 // Apply implements raft.FSM. Raft calls ApplyBatch instead.
 func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
-
-// Snapshot implements raft.FSM. It only takes an O(1) copy of the state; Persist runs concurrently
-// with later entries.
-func (m *machine) Snapshot() (raft.FSMSnapshot, error) {
-	m.busy.Store(true)
-	defer m.busy.Store(false)
-	m.stateMu.Lock()
-	defer m.stateMu.Unlock()
-	if m.failed.Load() {
-		return nil, errNotStored
-	}
-	return &pendingSnapshot{machine: m, state: m.state.Copy(), replayCost: m.replay.cost(), restores: m.restores.Load()}, nil
-}
-
-// Restore implements raft.FSM. It replaces the whole state with the snapshot.
-func (m *machine) Restore(r io.ReadCloser) error {
-	began := time.Now()
-	var size byteCount
-	loaded := progress.NewCounter(func(n uint64) { m.log.Info("loading the snapshot", "MiB", n>>20) })
-	s, err := fsm.ReadLocalSnapshot(io.TeeReader(r, io.MultiWriter(&size, loaded)))
-	if err := errors.Join(err, r.Close()); err != nil {
-		// Stop the node. Raft would only log this error, although it has already stored the
-		// unreadable snapshot as the node's newest snapshot.
-		m.fatal(snapshotReadFailure(err))
-		return fmt.Errorf("restore: %w", err)
-	}
-	if err := m.prepareLevel(s.Level()); err != nil {
-		m.fatal(err)
-		return err
-	}
-	faultpoint.Hit(faultpoint.BeforeRestore)
-	defer faultpoint.Hit(faultpoint.AfterRestore)
-	view, err := m.replaceState(s)
-	if err != nil {
-		return err
-	}
-	m.replay.saved(snapshotOf(view, size), m.replay.cost(), time.Since(began))
-	m.log.Info("snapshot restored", "index", view.Index(), "term", view.Term(), "keys", view.Keys(), "clients", view.Registry().Clients())
-	return nil
-}
-
-// replaceState publishes a state from a snapshot, and returns its view.
-func (m *machine) replaceState(s *fsm.State) (*fsm.State, error) {
-	m.snapshotOrder <- struct{}{}
-	defer func() { <-m.snapshotOrder }()
-	m.stateMu.Lock()
-	defer m.stateMu.Unlock()
-	if m.failed.Load() {
-		return nil, errNotStored
-	}
-	if a := m.archiver; a != nil {
-		s.UseArchive(a.store)
-		_, a.inherited = s.Inbox().Unarchived()
-	}
-	m.state = s
-	m.digests.clear()
-	m.restores.Add(1)
-	m.publish()
-	if m.archiver != nil {
-		m.archiver.restored(m.View())
-	}
-	return m.View(), nil
-}

@@ -10,7 +10,7 @@ func newLatencyHistogram(name, help string) prometheus.Histogram {
 
 // Collect sends this node's write latency histograms to ch.
 func (r *Replica) Collect(ch chan<- prometheus.Metric) {
-	for _, h := range []prometheus.Histogram{r.syncLatency, r.propose.latency, r.machine.latency} {
+	for _, h := range []prometheus.Histogram{r.syncLatency, r.proposer.latency, r.machine.latency} {
 		h.Collect(ch)
 	}
 }

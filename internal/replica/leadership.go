@@ -36,11 +36,11 @@ type leadRaft interface {
 // leadership runs the tasks that only a leader performs. It opens and closes the gate that admits
 // requests, and proposes the leader's internal entries, such as node records and ticks.
 type leadership struct {
-	raft    leadRaft
-	gate    *gate
-	clock   *clock
-	machine *machine
-	propose *proposer
+	raft     leadRaft
+	gate     *gate
+	clock    *clock
+	machine  *machine
+	proposer *proposer
 	// records returns the node records learned from handshakes, including this node's own.
 	records func() []fsm.Node
 	// genesis is the initial state of a new cluster, without its ID.
@@ -190,7 +190,7 @@ func (l *leadership) housekeeping(ctx context.Context) {
 	l.proposeRecords(ctx, view)
 	if level := l.upgrader.due(ctx, view); level > 0 {
 		item := l.settingsForLevel(view, level)
-		l.propose.Propose(Proposal{Internal: true, NewLevel: level, Item: item, Reply: func(fsm.Result, error) {}})
+		l.proposer.Propose(Proposal{Internal: true, NewLevel: level, Item: item, Reply: func(fsm.Result, error) {}})
 	}
 	if report, ok := l.digestCheck.report(ctx); ok {
 		l.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemDigestReport, DigestReport: report})
@@ -220,14 +220,14 @@ func (l *leadership) proposeRecords(ctx context.Context, view *fsm.State) {
 
 // tick proposes an entry that only advances cluster time.
 func (l *leadership) tick() {
-	l.propose.Propose(Proposal{Internal: true, Reply: func(fsm.Result, error) {}})
+	l.proposer.Propose(Proposal{Internal: true, Reply: func(fsm.Result, error) {}})
 }
 
 // proposeAndWait proposes an internal item and waits until the item is applied, the proposal fails,
 // or ctx is done.
 func (l *leadership) proposeAndWait(ctx context.Context, it fsm.Item) {
 	done := make(chan error, 1)
-	l.propose.Propose(Proposal{Internal: true, Item: &it, Size: 512,
+	l.proposer.Propose(Proposal{Internal: true, Item: &it, Size: 512,
 		Reply: func(_ fsm.Result, err error) { done <- err }})
 	select {
 	case err := <-done:

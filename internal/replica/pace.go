@@ -153,10 +153,10 @@ func (v *pacedVoter) hasApplied(ctx context.Context, index uint64) bool {
 func (v *pacedVoter) setBehind(behind bool) {
 	switch {
 	case behind && !v.behind:
-		v.propose.queue.AddVotersBehind(1)
+		v.proposer.queue.AddVotersBehind(1)
 		v.behindSince = time.Now()
 	case v.behind && !behind:
-		v.propose.queue.AddVotersBehind(-1)
+		v.proposer.queue.AddVotersBehind(-1)
 	}
 	v.behind = behind
 }
@@ -167,7 +167,7 @@ func (v *pacedVoter) sleep(ctx context.Context, d time.Duration) {
 	case <-time.After(d):
 	case <-ctx.Done():
 	}
-	now, delays := time.Now(), v.propose.queue.Delays()
+	now, delays := time.Now(), v.proposer.queue.Delays()
 	harmful := v.behind && (delays != v.delays || now.Sub(v.behindSince) > maxEntryWait)
 	if harmful && v.raiseScore(now.Sub(v.scored)) > slowScore {
 		v.log.Warn("a follower cannot keep up with the log; check its CPU, disk and network", "follower", v.id)

@@ -43,7 +43,7 @@ type Replica struct {
 	transfer       *raftguard.Transfer
 	machine        *machine
 	gate           *gate
-	propose        *proposer
+	proposer       *proposer
 	pacer          *pacer
 	reads          *reader
 	digestCheck    *digestChecker
@@ -104,13 +104,13 @@ func New(c Config) (*Replica, error) {
 	r.reconnect.leadsMember.Store(&leads)
 	r.sender.leadsMember.Store(&leads)
 	clock := &clock{local: c.Now, applied: func() uint64 { return r.machine.View().Time() }}
-	r.propose = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
-	r.propose.tracer, r.propose.wall = c.Tracer, r.clocks.entryWall
-	r.propose.observe = (&slowEntryLog{log: c.Log}).observe
+	r.proposer = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
+	r.proposer.tracer, r.proposer.wall = c.Tracer, r.clocks.entryWall
+	r.proposer.observe = (&slowEntryLog{log: c.Log}).observe
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
 	r.applyLag = &applyLag{raft: r.raft, machine: r.machine, log: logthrottle.Logger{Unthrottled: c.Log}}
 	r.transport.SetHold(r.applyLag.hold)
-	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, propose: r.propose,
+	r.lead = &leadership{raft: r.raft, gate: r.gate, clock: clock, machine: r.machine, proposer: r.proposer,
 		records: c.Peers.Records, genesis: c.Genesis, initialAuth: c.Peers.InitialAuth, log: c.Log}
 	r.digestCheck.configuration, r.lead.digestCheck = r.Members, r.digestCheck
 	r.pacer = newPacer(r)
@@ -127,7 +127,7 @@ func New(c Config) (*Replica, error) {
 // callers.
 func (r *Replica) Run(ctx context.Context) {
 	var wg sync.WaitGroup
-	wg.Go(func() { r.propose.Run(ctx) })
+	wg.Go(func() { r.proposer.Run(ctx) })
 	wg.Go(func() { r.reads.Run(ctx) })
 	wg.Go(func() { r.transfer.Run(ctx) })
 	wg.Go(func() { r.snapshotter.run(ctx) })
@@ -148,12 +148,12 @@ func (r *Replica) Run(ctx context.Context) {
 
 // Close rejects new proposals, and waits until the accepted ones have completed or ctx is done.
 func (r *Replica) Close(ctx context.Context) {
-	r.propose.Close()
-	r.propose.Drain(ctx)
+	r.proposer.Close()
+	r.proposer.Drain(ctx)
 }
 
 // Closed reports whether Close was called or Run has returned.
-func (r *Replica) Closed() bool { return r.propose.queue.Draining() }
+func (r *Replica) Closed() bool { return r.proposer.queue.Draining() }
 
 // Shutdown aborts any snapshot in progress and stops Raft. It stops waiting when ctx is done. The
 // transport must be closed first, because Raft may be blocked receiving a snapshot that never
@@ -174,7 +174,7 @@ func (r *Replica) Shutdown(ctx context.Context) error {
 }
 
 // Propose queues a proposal for the log, or rejects it by calling its Reply with an error.
-func (r *Replica) Propose(p Proposal) { r.propose.Propose(p) }
+func (r *Replica) Propose(p Proposal) { r.proposer.Propose(p) }
 
 // Read calls done with a view that includes every write acknowledged before this call. The done
 // callback must not block.

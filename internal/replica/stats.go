@@ -54,10 +54,10 @@ func (r *Replica) Stats() Stats {
 	return Stats{
 		Leader: r.raft.State() == raft.Leader,
 		Term:   r.raft.CurrentTerm(), CommitIndex: r.raft.CommitIndex(), AppliedIndex: r.View().Index(), LastLogIndex: r.raft.LastIndex(),
-		Proposals: r.propose.counts.proposals.Load(), Entries: r.propose.counts.entries.Load(),
-		Refusals: r.propose.counts.refused.Load(), Unknown: r.propose.counts.unknown.Load(),
+		Proposals: r.proposer.counts.proposals.Load(), Entries: r.proposer.counts.entries.Load(),
+		Refusals: r.proposer.counts.refused.Load(), Unknown: r.proposer.counts.unknown.Load(),
 		Reads: r.reads.counts.reads.Load(), ReadRounds: r.reads.counts.rounds.Load(),
-		Queued: r.propose.queue.Len(), LastDiskWrite: r.watched.LastWrite(),
+		Queued: r.proposer.queue.Len(), LastDiskWrite: r.watched.LastWrite(),
 		DigestAlarms: r.digestCheck.alarms.Load(), DigestAlarm: r.digestCheck.alarm(), Restores: r.machine.restores.Load(),
 		ClockAlarm: r.clocks.alarm.Load(), ClockAhead: time.Duration(r.clocks.ahead.Load()), ClockMarkAhead: r.clocks.MarkAhead(),
 		SnapshotAt: at, SnapshotTook: took, Snapshot: snapshot, SnapshotFailures: r.snapshotter.failures.Load(),

@@ -190,7 +190,7 @@ func (l *leadership) housekeeping(ctx context.Context) {
 	l.proposeRecords(ctx, view)
 	if level := l.upgrader.due(ctx, view); level > 0 {
 		item := l.settingsForLevel(view, level)
-		l.proposer.Propose(Proposal{Internal: true, NewLevel: level, Item: item, Reply: func(fsm.Result, error) {}})
+		l.proposer.Propose(Proposal{Internal: true, NewLevel: level, Item: item, Waiter: IgnoreResult{}})
 	}
 	if report, ok := l.digestCheck.report(ctx); ok {
 		l.proposeAndWait(ctx, fsm.Item{Kind: fsm.ItemDigestReport, DigestReport: report})
@@ -220,7 +220,7 @@ func (l *leadership) proposeRecords(ctx context.Context, view *fsm.State) {
 
 // tick proposes an entry that only advances cluster time.
 func (l *leadership) tick() {
-	l.proposer.Propose(Proposal{Internal: true, Reply: func(fsm.Result, error) {}})
+	l.proposer.Propose(Proposal{Internal: true, Waiter: IgnoreResult{}})
 }
 
 // proposeAndWait proposes an internal item and waits until the item is applied, the proposal fails,
@@ -228,7 +228,7 @@ func (l *leadership) tick() {
 func (l *leadership) proposeAndWait(ctx context.Context, it fsm.Item) {
 	done := make(chan error, 1)
 	l.proposer.Propose(Proposal{Internal: true, Item: &it, Size: 512,
-		Reply: func(_ fsm.Result, err error) { done <- err }})
+		Waiter: ReplyFunc(func(_ fsm.Result, err error) { done <- err })})
 	select {
 	case err := <-done:
 		if err != nil {

@@ -78,6 +78,6 @@ func (l *leadership) commitMinLevel(ctx context.Context) error {
 // commit waits until an entry is applied. Cluster time stays paused until the gate opens.
 func (l *leadership) commit(ctx context.Context, entry fsm.Entry) error {
 	entry.Time = l.machine.View().Time()
-	entry.Wall = l.proposer.wall(ctx)
+	entry.Wall = l.proposer.wall.entryWall(ctx)
 	return raftguard.Await(ctx, l.raft.Apply(entry.Encode(nil), enqueueTimeout))
 }

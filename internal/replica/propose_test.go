@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,11 +38,21 @@ func (f *stubFuture) Error() error  { return <-f.done }
 func (f *stubFuture) Index() uint64 { return 0 }
 func (f *stubFuture) Response() any { return f.resp }
 
+// localWall is a wallClock that queries no other node.
+type localWall struct{}
+
+func (localWall) entryWall(context.Context) uint64 { return uint64(time.Now().UnixMilli()) }
+
+func newTestProposer(log raftLog, g *gate) *proposer {
+	config := &Config{Now: time.Now, Tuning: DefaultTuning(), Log: slog.New(slog.DiscardHandler)}
+	return newProposer(log, g, &clock{local: time.Now, applied: fsm.New().Time}, localWall{}, config)
+}
+
 func startProposer(t *testing.T) (*proposer, *stubLog) {
 	log := &stubLog{entries: make(chan *stubFuture, 16)}
 	g := &gate{}
 	g.open(1)
-	p := newProposer(log, g, &clock{local: time.Now, applied: fsm.New().Time}, time.Now, DefaultTuning())
+	p := newTestProposer(log, g)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() { p.Run(ctx); close(ended) }()
@@ -54,7 +65,7 @@ func startProposer(t *testing.T) (*proposer, *stubLog) {
 func propose(p *proposer, size int) chan error {
 	out := make(chan error, 1)
 	p.Propose(Proposal{Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: []byte("x")}, Size: size,
-		Reply: func(_ fsm.Result, err error) { out <- err }})
+		Waiter: ReplyFunc(func(_ fsm.Result, err error) { out <- err })})
 	return out
 }
 
@@ -121,7 +132,7 @@ func TestProposalsAreBatchedWhileEntriesAreInFlight(t *testing.T) {
 }
 
 func TestProposalQueueIsLimitedByBytes(t *testing.T) {
-	p := newProposer(&stubLog{}, &gate{}, &clock{local: time.Now, applied: fsm.New().Time}, time.Now, DefaultTuning())
+	p := newTestProposer(&stubLog{}, &gate{})
 	p.gate.open(1)
 	for range fairqueue.MaxBytes >> 20 {
 		require.Empty(t, propose(p, 1<<20))

@@ -104,9 +104,7 @@ func New(c Config) (*Replica, error) {
 	r.reconnect.leadsMember.Store(&leads)
 	r.sender.leadsMember.Store(&leads)
 	clock := &clock{local: c.Now, applied: func() uint64 { return r.machine.View().Time() }}
-	r.proposer = newProposer(r.raft, r.gate, clock, c.Now, c.Tuning)
-	r.proposer.tracer, r.proposer.wall = c.Tracer, r.clocks.entryWall
-	r.proposer.observe = (&slowEntryLog{log: c.Log}).observe
+	r.proposer = newProposer(r.raft, r.gate, clock, r.clocks, &r.config)
 	r.reads = newReader(r.raft, logs, r.transport, r.gate, r.machine, r.remoteIndex)
 	r.applyLag = &applyLag{raft: r.raft, machine: r.machine, log: logthrottle.Logger{Unthrottled: c.Log}}
 	r.transport.SetHold(r.applyLag.hold)
@@ -173,7 +171,7 @@ func (r *Replica) Shutdown(ctx context.Context) error {
 	return nil
 }
 
-// Propose queues a proposal for the log, or rejects it by calling its Reply with an error.
+// Propose queues a proposal for the log, or rejects it by replying to its waiter with an error.
 func (r *Replica) Propose(p Proposal) { r.proposer.Propose(p) }
 
 // Read calls done with a view that includes every write acknowledged before this call. The done

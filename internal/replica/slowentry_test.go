@@ -17,10 +17,10 @@ func TestSlowEntryIsLoggedWithItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		p, log := startProposer(t)
-		p.observe = (&slowEntryLog{log: slog.New(slog.NewTextHandler(&out, nil))}).observe
+		p.slowEntries.log = slog.New(slog.NewTextHandler(&out, nil))
 		for _, took := range []time.Duration{time.Millisecond, time.Second, time.Second} {
 			p.Propose(Proposal{Caller: fairqueue.Caller{Client: 7, User: "app", Address: "host:1"}, Messages: 1000,
-				Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: []byte("x")}, Reply: func(fsm.Result, error) {}})
+				Item: &fsm.Item{Kind: fsm.ItemUnregistered, Command: []byte("x")}, Waiter: IgnoreResult{}})
 			f := <-log.entries
 			f.resp = applied{results: make([]fsm.Result, 1), took: took}
 			f.done <- nil

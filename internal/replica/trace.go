@@ -10,17 +10,22 @@ import (
 )
 
 // startSpan starts a tracing span for a log entry, and links the span to each traced request in the
-// batch. It returns a function that ends the span. It does nothing if no request is traced.
-func (p *proposer) startSpan(batch []Proposal) (end func()) {
+// entry. It returns nil if no request is traced.
+func (p *proposer) startSpan(proposals []Proposal) trace.Span {
+	if p.tracer == nil {
+		return nil
+	}
 	var links []trace.Link
-	for i := range batch {
-		if p.tracer != nil && len(batch[i].Trace) > 0 {
-			links = append(links, trace.Link{SpanContext: tracecontext.Parse(batch[i].Trace)})
+	for i := range proposals {
+		if encoded := proposals[i].Trace; len(encoded) > 0 {
+			links = append(links, trace.Link{SpanContext: tracecontext.Parse(encoded)})
 		}
 	}
 	if links == nil {
-		return func() {}
+		return nil
 	}
-	_, span := p.tracer.Start(context.Background(), "kvonce log entry", trace.WithLinks(links...), trace.WithAttributes(attribute.Int("kvonce.requests", len(batch))))
-	return func() { span.End() }
+	requests := attribute.Int("kvonce.requests", len(proposals))
+	_, span := p.tracer.Start(context.Background(), "kvonce log entry",
+		trace.WithLinks(links...), trace.WithAttributes(requests))
+	return span
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/kvonce/kvonce/registry"
 )
 
-// Proposal is an item to append to the log, together with a callback for its result. It holds a
-// Keepalive, a registered client's Request, or another Item. A proposal that has none of
-// these is a feature level upgrade or a tick.
+// Proposal is an item to append to the log, together with the waiter for its result. It holds a
+// Keepalive, a registered client's Request, or another Item. A proposal that has none of these is
+// a feature level upgrade or a tick.
 type Proposal struct {
 	// Caller determines the proposal's place in the queue. A keepalive needs none.
 	Caller    Caller
@@ -39,12 +39,18 @@ type Proposal struct {
 	Cost time.Duration
 	// Lease is the result of LeaseOf for a proposal that has a command.
 	Lease time.Duration
-	// Recheck, if set, is called just before the proposal enters the log, and its error rejects the
-	// proposal. Other callers may have overtaken it and changed what admitted it. It must not block.
-	Recheck func() error
+	// Waiter receives the result. It must not be nil.
+	Waiter Waiter
+}
+
+// Waiter is the party that waits for the result of a proposal. Its methods must not block.
+type Waiter interface {
+	// Recheck is called just before the proposal enters the log, and its error rejects the proposal.
+	// Other callers may have overtaken the proposal and changed what admitted it.
+	Recheck() error
 	// Reply is called exactly once, with the state machine's result or an error of package replica.
-	// For an upgrade or a tick it is called only on rejection. It must not block.
-	Reply func(fsm.Result, error)
+	// For an upgrade or a tick it is called only on rejection.
+	Reply(fsm.Result, error)
 }
 
 // Caller identifies the sender of a proposal. One caller's proposals enter the log in order, except

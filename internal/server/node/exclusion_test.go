@@ -27,7 +27,7 @@ func TestG6DivergedNodeStaysOutButCanBeRecovered(t *testing.T) {
 	k := m.node.replica.Load()
 	view := k.View()
 	report := fsm.DigestReport{Index: view.Index(), Sum: view.Digest() + 1, Scheme: fsm.DigestScheme}
-	k.Propose(replica.Proposal{Item: &fsm.Item{Kind: fsm.ItemDigestReport, DigestReport: report}, Reply: func(fsm.Result, error) {}})
+	k.Propose(replica.Proposal{Item: &fsm.Item{Kind: fsm.ItemDigestReport, DigestReport: report}, Waiter: replica.IgnoreResult{}})
 	require.Eventually(t, func() bool { return len(m.ended) > 0 }, testTimeout, poll)
 	require.Equal(t, ExitDoNotRestart, ExitCode(c.halt(m)))
 	require.NoError(t, k.Shutdown(testContext(t)))

@@ -23,8 +23,8 @@ import (
 // audited wraps the reply function so that the request is also recorded in the audit log, provided
 // that this node decides the request's outcome.
 func (q *requestHandler) audited(
-	c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response),
-) func(*kvoncev1.Response) {
+	c transport.Caller, r *kvoncev1.Request, reply replyFunc,
+) replyFunc {
 	if q.audit == nil {
 		return reply
 	}

@@ -151,32 +151,6 @@ func statusOf(err error) error {
 	return status.Error(codes.PermissionDenied, err.Error())
 }
 
-// reauthorization returns a proposal's Recheck function. Callers take turns, so a
-// revocation can be acknowledged while the revoked user's writes are still queued. Call it before
-// admitting the command. It takes the encoded command, which the proposal keeps in memory anyway.
-func (q *requestHandler) reauthorization(creds access.Credentials, command []byte) func() error {
-	admittedBy := q.replica.View().Access()
-	return func() error {
-		view := q.replica.View()
-		if view.Access() == admittedBy {
-			return nil
-		}
-		c, err := fsm.DecodeCommand(command)
-		if err != nil { // The state machine rejects such a command, so it needs no permission.
-			return authorize(q.replica, view, creds)
-		}
-		return authorize(q.replica, view, creds, needsOf(&c)...)
-	}
-}
-
-// admitClient authenticates the caller of a request that needs no specific permission.
-func (q *requestHandler) admitClient(creds access.Credentials) error {
-	if err := q.replica.Leads(); err != nil {
-		return err
-	}
-	return authorize(q.replica, q.replica.View(), creds)
-}
-
 // needsOf returns the permissions that a command requires.
 func needsOf(c *fsm.Command) (needs []access.Need) {
 	switch {

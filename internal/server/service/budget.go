@@ -59,34 +59,52 @@ func (s *Service) identify(c access.Credentials) (budget.User, bool) {
 // take charges a request to its caller, and returns the account and the amount.
 func (q *requestHandler) take(creds access.Credentials, r *kvoncev1.Request) (budget.Account, int64, error) {
 	user := q.budgets.UserOf(creds)
-	account, size, busy := q.budgets.Reads.For(user), int64(1), errTooManyReads
 	if r.GetRead() == nil {
-		// The result of a write is never dropped for lack of node memory, so the limit applies
-		// here.
-		control := isControl(r)
-		if !control && !q.budgets.ResponseBytes.For(user).MayIncur() {
-			return budget.Account{}, 0, errTooManyUnread
-		}
-		user.Control = control
-		// Each message of a batch counts as a write, so that batches cannot make the queue longer.
-		c := commandIn(r)
-		writes := min(max(1, len(c.GetProcessBatch().GetMessages()), len(c.GetImportItems().GetItems())), inboxlimits.BatchMessages)
-		account, size, busy = q.budgets.WriteBytes.For(user), int64(max(r.SizeVT(), writes*budget.MinWriteBytes)), errTooManyWrites
+		return q.takeForWrite(user, r)
 	}
+	account := q.budgets.Reads.For(user)
+	if !account.Take(1) {
+		return budget.Account{}, 0, errTooManyReads
+	}
+	return account, 1, nil
+}
+
+func (q *requestHandler) takeForWrite(user budget.User, r *kvoncev1.Request) (budget.Account, int64, error) {
+	// The result of a write is never dropped for lack of node memory, so the limit applies here.
+	control := isControl(r)
+	if !control && !q.budgets.ResponseBytes.For(user).MayIncur() {
+		return budget.Account{}, 0, errTooManyUnread
+	}
+	user.Control = control
+	account := q.budgets.WriteBytes.For(user)
+	size := chargedBytes(r)
 	if !account.Take(size) {
-		return budget.Account{}, 0, busy
+		return budget.Account{}, 0, errTooManyWrites
 	}
 	return account, size, nil
 }
 
+// chargedBytes returns the size at which a write is charged. Each message of a batch or an import
+// counts as a write, so that batches cannot make the queue longer.
+func chargedBytes(r *kvoncev1.Request) int64 {
+	command := commandIn(r)
+	messages := len(command.GetProcessBatch().GetMessages())
+	items := len(command.GetImportItems().GetItems())
+	writes := min(max(1, messages, items), inboxlimits.BatchMessages)
+	return int64(max(r.SizeVT(), writes*budget.MinWriteBytes))
+}
+
 // takeShare charges a request to its caller until the returned reply function is called. If the
 // request does not fit, it returns an error and the unchanged function.
-func (q *requestHandler) takeShare(creds access.Credentials, r *kvoncev1.Request, reply func(*kvoncev1.Response)) (func(*kvoncev1.Response), error) {
+func (q *requestHandler) takeShare(creds access.Credentials, r *kvoncev1.Request, reply replyFunc) (replyFunc, error) {
 	account, size, err := q.take(creds, r)
 	if err != nil {
 		return reply, err
 	}
-	return func(out *kvoncev1.Response) { account.Give(size); reply(out) }, nil
+	return func(response *kvoncev1.Response) {
+		account.Give(size)
+		reply(response)
+	}, nil
 }
 
 // commandIn returns the command of a write, or nil for any other request.

@@ -23,7 +23,7 @@ type consumerCalls struct {
 
 // counting wraps the reply function so that the response is counted if the command is an inbox call
 // or a batch.
-func (c *consumerCalls) counting(command *fsm.Command, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
+func (c *consumerCalls) counting(command *fsm.Command, reply replyFunc) replyFunc {
 	call := command.Inbox
 	if command.Kind == fsm.ProcessBatch {
 		call = callAt(command, 0).Inbox

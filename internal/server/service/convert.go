@@ -31,13 +31,14 @@ func (e *keyTooLongError) Error() string {
 	return fmt.Sprintf("%s has %d bytes; the limit is %d", e.field, e.length, e.limit)
 }
 
-// encodeCommand converts a wire command, and returns it with its canonical encoding, which does not
-// depend on the feature level.
-func encodeCommand(m *kvoncev1.Command) (c fsm.Command, b []byte, err error) {
-	if c, err = commandOf(m); err == nil {
-		b, err = encodeWithinLimit(&c)
+// encodeCommand converts a command from its wire form, and also returns its encoding for the log.
+func encodeCommand(m *kvoncev1.Command) (fsm.Command, []byte, error) {
+	command, err := commandOf(m)
+	if err != nil {
+		return command, nil, err
 	}
-	return c, b, err
+	encoded, err := encodeWithinLimit(&command)
+	return command, encoded, err
 }
 
 func encodeWithinLimit(c *fsm.Command) ([]byte, error) {

@@ -14,31 +14,44 @@ import (
 const maxLockValueOnFullDisk = 1 << 10
 
 // proposeIfSpace proposes a command unless it adds data while the disks are full, or too few
-// voters have their files. A rejection goes to the reply function instead of the proposal's Reply.
-func (q *requestHandler) proposeIfSpace(c *fsm.Command, p replica.Proposal, reply func(*kvoncev1.Response)) {
-	full, lost := q.disks.ClusterFull(), q.disks.ClusterFilesLost()
+// voters have their files. A rejection goes to the reply function instead of the proposal's waiter.
+func (q *requestHandler) proposeIfSpace(command *fsm.Command, proposal replica.Proposal, reply replyFunc) {
+	diskFull := q.disks.ClusterFull()
+	filesLost := q.disks.ClusterFilesLost()
 	switch {
-	case lost != nil && !continuesWithoutFiles(c):
-		reply(q.rejection(lost))
-	case full == nil || !addsData(c):
-		q.replica.Propose(p)
-	case c.Kind == fsm.ProcessBatch:
+	case filesLost != nil && !continuesWithoutFiles(command):
+		reply(q.rejection(filesLost))
+	case diskFull != nil && addsData(command):
+		q.handleGrowthOnFullDisk(diskFull, command, proposal, reply)
+	default:
+		q.replica.Propose(proposal)
+	}
+}
+
+// handleGrowthOnFullDisk rejects a command that adds data, unless it delivers a known message.
+func (q *requestHandler) handleGrowthOnFullDisk(
+	diskFull error, command *fsm.Command, proposal replica.Proposal, reply replyFunc,
+) {
+	isUnregistered := proposal.Request == nil
+	switch {
+	case command.Kind == fsm.ProcessBatch:
 		// The whole batch is rejected. Duplicates in it succeed when the client sends them singly.
-		q.rejectGrowth(diskFullResponse(full, kvoncev1.Code_INBOX_FULL), p, reply)
-	case c.Kind == fsm.ImportItems && p.Request == nil: // An operator must see this, so the client must not retry.
+		q.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL), proposal, reply)
+	case command.Kind == fsm.ImportItems && isUnregistered:
+		// An operator must see this, so the outcome stays NOT_APPLIED, which the client does not retry.
 		q.budgets.Disk.Add(1)
-		reply(diskFullResponse(full, kvoncev1.Code_INBOX_FULL))
-	case c.Inbox == nil:
-		q.rejectGrowth(diskFullResponse(full, kvoncev1.Code_KEY_SPACE_FULL), p, reply)
+		reply(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL))
+	case command.Inbox == nil:
+		q.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_KEY_SPACE_FULL), proposal, reply)
 	default:
 		// Use a goroutine, because the lookup may wait for the archive.
-		go q.proposeIfKnown(full, c.Inbox, p, reply)
+		go q.proposeIfKnown(diskFull, command.Inbox, proposal, reply)
 	}
 }
 
 // proposeIfKnown proposes the delivery of a message only if the message is a duplicate or has been
 // begun.
-func (q *requestHandler) proposeIfKnown(full error, call *inbox.Call, p replica.Proposal, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) proposeIfKnown(diskFull error, call *inbox.Call, proposal replica.Proposal, reply replyFunc) {
 	var recorded, deadLettered bool
 	err := q.replica.ReadArchive(q.replica.View(), func(view *fsm.State) error {
 		_, recorded = view.Inbox().Get(call.Key)
@@ -50,9 +63,9 @@ func (q *requestHandler) proposeIfKnown(full error, call *inbox.Call, p replica.
 	case err != nil:
 		reply(q.rejection(err))
 	case recorded || deadLettered:
-		q.replica.Propose(p)
+		q.replica.Propose(proposal)
 	default:
-		q.rejectGrowth(diskFullResponse(full, kvoncev1.Code_INBOX_FULL), p, reply)
+		q.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL), proposal, reply)
 	}
 }
 
@@ -63,38 +76,38 @@ func diskFullResponse(full error, code kvoncev1.Code) *kvoncev1.Response {
 
 // rejectGrowth rejects a proposal with the given response. A registered client's write is cancelled,
 // because an unresolved sequence number would hold back the client's later deletes and completions.
-func (q *requestHandler) rejectGrowth(out *kvoncev1.Response, p replica.Proposal, reply func(*kvoncev1.Response)) {
-	counted := func(out *kvoncev1.Response) {
+func (q *requestHandler) rejectGrowth(rejection *kvoncev1.Response, proposal replica.Proposal, reply replyFunc) {
+	counted := func(rejection *kvoncev1.Response) {
 		q.budgets.Disk.Add(1)
-		reply(out)
+		reply(rejection)
 	}
-	if p.Request != nil {
-		q.rejectByCancelling(out, p, counted)
+	if proposal.Request != nil {
+		q.rejectByCancelling(rejection, proposal, counted)
 		return
 	}
-	if out.Code == kvoncev1.Code_INBOX_FULL {
-		out.Outcome = kvoncev1.Outcome_REFUSED // another attempt with the same key may still take effect
+	if rejection.Code == kvoncev1.Code_INBOX_FULL {
+		rejection.Outcome = kvoncev1.Outcome_REFUSED // another attempt with the same key may still take effect
 	}
-	out.ClusterTimeMs = q.replica.View().Time()
-	counted(out)
+	rejection.ClusterTimeMs = q.replica.View().Time()
+	counted(rejection)
 }
 
 // addsData reports whether a command stores a value or delivers a message. An overwrite counts too,
 // because it grows the log.
-func addsData(c *fsm.Command) bool {
-	ops := slices.Concat([]fsm.Op{c.Op}, c.Txn.Then, c.Txn.Else)
+func addsData(command *fsm.Command) bool {
+	ops := slices.Concat([]fsm.Op{command.Op}, command.Txn.Then, command.Txn.Else)
 	stores := slices.ContainsFunc(ops, storesValue)
 	switch {
-	case c.Kind == fsm.ProcessBatch:
-		return !c.IsBatchOf(inbox.Complete)
-	case c.Inbox == nil:
-		return stores || c.Kind == fsm.ImportItems
-	case c.Inbox.Scope == inbox.ScopeHTTP: // The SDKs send an Idempotency-Key with every delete and refresh.
+	case command.Kind == fsm.ProcessBatch:
+		return !command.IsBatchOf(inbox.Complete)
+	case command.Inbox == nil:
+		return stores || command.Kind == fsm.ImportItems
+	case command.Inbox.Scope == inbox.ScopeHTTP: // The SDKs send an Idempotency-Key with every delete and refresh.
 		return stores || !slices.ContainsFunc(ops, func(o fsm.Op) bool {
 			return o.Kind == fsm.Delete || o.Kind == fsm.DeleteRange || o.Kind == fsm.Refresh
 		})
 	}
-	return c.Inbox.Kind == inbox.Process || c.Inbox.Kind == inbox.Begin
+	return command.Inbox.Kind == inbox.Process || command.Inbox.Kind == inbox.Begin
 }
 
 func storesValue(o fsm.Op) bool {

@@ -26,7 +26,7 @@ func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Respo
 	case r.GetRead() == nil && q.replica.Leads() != nil:
 		return q.callLeader(ctx, transport.Caller{Credentials: creds}, r)
 	}
-	return await(ctx, func(reply func(*kvoncev1.Response)) { q.Do(transport.Caller{Credentials: creds}, r, reply) })
+	return await(ctx, func(reply replyFunc) { q.handle(transport.Caller{Credentials: creds}, r, reply) })
 }
 
 // callLeader forwards a request to the leader's Raft port, where the leader trusts the caller
@@ -62,7 +62,7 @@ func forwardedCaller(m *kvoncev1.CallForRequest) transport.Caller {
 
 // await calls the start function and waits until it replies or ctx is cancelled. The start function
 // must reply exactly once.
-func await(ctx context.Context, start func(reply func(*kvoncev1.Response))) *kvoncev1.Response {
+func await(ctx context.Context, start func(reply replyFunc)) *kvoncev1.Response {
 	replies := make(chan *kvoncev1.Response, 1)
 	start(func(out *kvoncev1.Response) { replies <- out })
 	select {

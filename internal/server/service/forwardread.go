@@ -29,8 +29,8 @@ func isSmallRead(m *kvoncev1.Read) bool {
 // soon with the local response. The first response is used, except that the leader's errors are
 // ignored. A lock holder must keep reading its key, even through a follower that is far behind.
 func (q *requestHandler) queryLeaderIfLate(
-	creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response),
-) func(*kvoncev1.Response) {
+	creds access.Credentials, m *kvoncev1.Read, reply replyFunc,
+) replyFunc {
 	var replied atomic.Bool
 	ctx, cancel := context.WithCancel(context.Background())
 	late := time.AfterFunc(localReadPatience, func() {

@@ -36,20 +36,22 @@ type leaderLink struct {
 	retire  context.CancelFunc
 }
 
-// doOrForward starts a request from the client port. If the client asks for it, a follower forwards
-// the request. The leader passes it directly to Do, so it takes at most one hop.
-func (q *requestHandler) doOrForward(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
-	if r.GetForward() && r.GetRead() == nil && q.replica.Leads() != nil && !q.replica.Closed() {
-		if leader := q.leaderForRequests(); leader != "" {
-			q.forwardInOrder(leader, c, r, reply)
-			return
-		}
+// forwardingTarget returns the leader to which a request from the client port must be forwarded, or
+// "" if this node handles it. A follower forwards only if the client asks for it. The leader never
+// forwards such a request again, so it takes at most one hop.
+func (q *requestHandler) forwardingTarget(r *kvoncev1.Request) string {
+	if !r.GetForward() || r.GetRead() != nil {
+		return ""
 	}
-	q.Do(c, r, reply)
+	isLeader := q.replica.Leads() == nil
+	if isLeader || q.replica.Closed() {
+		return ""
+	}
+	return q.leaderForRequests()
 }
 
 // forwardInOrder charges a request to its caller on this node too, and queues it for the leader.
-func (q *requestHandler) forwardInOrder(leader string, c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) forwardInOrder(leader string, c transport.Caller, r *kvoncev1.Request, reply replyFunc) {
 	reply, err := q.takeShare(c.Credentials, r, reply)
 	if err != nil {
 		reply(q.rejection(err))
@@ -120,7 +122,7 @@ func (p *peer) Requests(stream kvoncev1.Forwarding_RequestsServer) error {
 }
 
 // Start implements forwarding.Handler.
-func (p *peer) Start(m *kvoncev1.CallForRequest, reply func(*kvoncev1.Response)) {
+func (p *peer) Start(m *kvoncev1.CallForRequest, reply replyFunc) {
 	q, err := p.handlerFor(m.GetIncarnation())
 	if err != nil {
 		reply(responseToError(fmt.Errorf("%w: %s", replica.ErrNotReady, status.Convert(err).Message())))

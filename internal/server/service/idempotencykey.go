@@ -44,7 +44,7 @@ func (q *requestHandler) process(ctx context.Context, r *kvoncev1.ProcessKeyedRe
 	// Audit only the transaction; the consumer name is internal.
 	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: r.GetCall().GetProcess().GetTxn()}}
 	auditRequest := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}}
-	return await(ctx, func(reply func(*kvoncev1.Response)) {
+	return await(ctx, func(reply replyFunc) {
 		creds := credentialsFrom(r.GetCaller())
 		reply = q.audited(transport.Caller{Credentials: creds}, auditRequest, reply)
 		reply, err := q.takeShare(creds, auditRequest, q.traced("write", &r.Trace, q.timed("write", reply)))
@@ -56,7 +56,7 @@ func (q *requestHandler) process(ctx context.Context, r *kvoncev1.ProcessKeyedRe
 	})
 }
 
-func (q *requestHandler) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply replyFunc) {
 	command, err := q.idempotentCommand(r)
 	if err == nil {
 		err = q.proposeIdempotent(r, &command, reply)
@@ -67,7 +67,7 @@ func (q *requestHandler) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply 
 }
 
 // proposeIdempotent proposes the command built for a write with an Idempotency-Key.
-func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply replyFunc) error {
 	caller := transport.Caller{Credentials: credentialsFrom(r.GetCaller())}
 	return q.proposeUnregistered(caller, command, r.GetTrace(), func(out *kvoncev1.Response) {
 		if out.Outcome == kvoncev1.Outcome_NOT_APPLIED && out.GetCommand().GetInbox() == nil {

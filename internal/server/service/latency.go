@@ -40,7 +40,7 @@ func (t *latencyHistogram) series(method string, code kvoncev1.Code) prometheus.
 
 // timed wraps the reply function so that the request's latency is recorded. The messages of a batch
 // also count as single calls, so that their metrics do not depend on how a client has grouped them.
-func (q *requestHandler) timed(method string, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
+func (q *requestHandler) timed(method string, reply replyFunc) replyFunc {
 	began := time.Now()
 	return func(out *kvoncev1.Response) {
 		seconds := time.Since(began).Seconds()

@@ -18,7 +18,7 @@ var errTooOld = errors.New("this node's state is older than the requested maximu
 
 var errUnknownRead = invalid("read", "is missing or of an unknown kind")
 
-func (q *requestHandler) read(creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) read(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) error {
 	if m.GetKind() == nil { // Authorizing it first would tell a newer client that it lacks a permission.
 		return errUnknownRead
 	}
@@ -55,7 +55,7 @@ func (q *requestHandler) read(creds access.Credentials, m *kvoncev1.Read, reply 
 }
 
 // readCaughtUp retries a serializable read once, after catching up with the leader.
-func (q *requestHandler) readCaughtUp(creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) readCaughtUp(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) {
 	q.catchUp(context.Background())
 	if err := q.readLocal(creds, m, reply); err != nil {
 		reply(q.rejection(err))
@@ -64,7 +64,7 @@ func (q *requestHandler) readCaughtUp(creds access.Credentials, m *kvoncev1.Read
 
 // readLocal serves a read from the local state and reports the state's age. It reads the age before
 // it reads the state, so that the state is never older than the reported age.
-func (q *requestHandler) readLocal(creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) readLocal(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) error {
 	age, known := q.replica.Age()
 	if limit := time.Duration(m.GetMaxAgeMs()) * time.Millisecond; limit > 0 && (!known || age > limit) {
 		return errTooOld
@@ -87,7 +87,7 @@ func (q *requestHandler) readLocal(creds access.Credentials, m *kvoncev1.Read, r
 
 // respondToRead replies to a read without blocking. A read that may have to wait for the archive,
 // or that examines many messages or locks, runs in its own goroutine.
-func (q *requestHandler) respondToRead(view *fsm.State, creds access.Credentials, m *kvoncev1.Read, reply func(*kvoncev1.Response)) {
+func (q *requestHandler) respondToRead(view *fsm.State, creds access.Credentials, m *kvoncev1.Read, reply replyFunc) {
 	if m.GetClient() != nil || m.GetLocks() != nil {
 		go func() { reply(inspectionResponse(view, creds, m)) }()
 		return

@@ -71,18 +71,18 @@ func (s *Service) callOrForward(
 // callHere executes a request that did not come through this node's client port, with the
 // registration rate limit of that port.
 func (s *Service) callHere(ctx context.Context, q *requestHandler, c transport.Caller, r *kvoncev1.Request) *kvoncev1.Response {
-	return await(ctx, func(reply func(*kvoncev1.Response)) { s.startHere(q, c, r, reply) })
+	return await(ctx, func(reply replyFunc) { s.startHere(q, c, r, reply) })
 }
 
 // startHere is like callHere, but does not block.
-func (s *Service) startHere(q *requestHandler, c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+func (s *Service) startHere(q *requestHandler, c transport.Caller, r *kvoncev1.Request, reply replyFunc) {
 	if m := r.GetRegister(); m != nil {
 		if out := transport.LimitRegistration(s, s.budgets, c, m); out != nil {
 			reply(out)
 			return
 		}
 	}
-	q.Do(c, r, reply)
+	q.handle(c, r, reply)
 }
 
 // hasStored reports whether this node can replay the response to a write, which may be nil.

@@ -10,17 +10,21 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-func (q *requestHandler) register(c transport.Caller, m *kvoncev1.Register, reply func(*kvoncev1.Response)) error {
-	reg, err := registrationOf(m)
-	if err == nil {
-		err = q.admitClient(c.Credentials)
-	}
+// register handles a request for a new client ID.
+func (q *requestHandler) register(caller transport.Caller, m *kvoncev1.Register, reply replyFunc) error {
+	registration, err := registrationOf(m)
 	if err != nil {
 		return err
 	}
+	if err := q.admitClient(caller.Credentials); err != nil {
+		return err
+	}
+	respond := func(result fsm.Result, err error) { reply(q.registerResponse(result, err)) }
 	q.replica.Propose(replica.Proposal{
-		Caller: q.queuedAs(c), Item: registrationItem(q.replica.View(), c.Credentials, reg), Size: 128,
-		Reply: func(r fsm.Result, err error) { reply(q.registerResponse(r, err)) },
+		Caller: q.queuedAs(caller),
+		Item:   registrationItem(q.replica.View(), caller.Credentials, registration),
+		Size:   registrationBytes,
+		Waiter: replica.ReplyFunc(respond),
 	})
 	return nil
 }
@@ -44,30 +48,39 @@ func (q *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Res
 	return out
 }
 
-func (q *requestHandler) keepalive(c transport.Caller, m *kvoncev1.Progress, reply func(*kvoncev1.Response)) error {
+// keepalive renews a client's registration, and records its progress.
+func (q *requestHandler) keepalive(caller transport.Caller, m *kvoncev1.Progress, reply replyFunc) error {
 	progress, err := progressOf(m)
-	if err == nil {
-		err = q.admitClient(c.Credentials)
-	}
 	if err != nil {
 		return err
 	}
+	if err := q.admitClient(caller.Credentials); err != nil {
+		return err
+	}
 	q.replica.Propose(replica.Proposal{
-		Keepalive: &fsm.Keepalive{Client: c.ClientID, Verifier: q.verifier(c), Progress: progress}, Size: 64,
-		Reply: q.onResult(c.Credentials, reply),
+		Keepalive: &fsm.Keepalive{Client: caller.ClientID, Verifier: q.verifier(caller), Progress: progress},
+		Size:      keepaliveBytes,
+		Waiter:    &responder{q, caller.Credentials, reply},
 	})
 	return nil
 }
 
-func (q *requestHandler) closeClient(c transport.Caller, m *kvoncev1.Close, reply func(*kvoncev1.Response)) error {
-	if err := q.admitClient(c.Credentials); err != nil {
+// closeClient unregisters a client.
+func (q *requestHandler) closeClient(caller transport.Caller, m *kvoncev1.Close, reply replyFunc) error {
+	if err := q.admitClient(caller.Credentials); err != nil {
 		return err
 	}
+	closing := fsm.Close{
+		Client:     caller.ClientID,
+		Verifier:   q.verifier(caller),
+		First:      m.GetFirstOutstanding(),
+		Unresolved: m.GetUnresolved(),
+	}
 	q.replica.Propose(replica.Proposal{
-		Caller: q.queuedAs(c), // so that it follows the writes of its client
-		Item: &fsm.Item{Kind: fsm.ItemClose, Close: fsm.Close{Client: c.ClientID, Verifier: q.verifier(c),
-			First: m.GetFirstOutstanding(), Unresolved: m.GetUnresolved()}}, Size: 64,
-		Reply: q.onResult(c.Credentials, reply),
+		Caller: q.queuedAs(caller), // so that it follows the writes of its client
+		Item:   &fsm.Item{Kind: fsm.ItemClose, Close: closing},
+		Size:   closeBytes,
+		Waiter: &responder{q, caller.Credentials, reply},
 	})
 	return nil
 }

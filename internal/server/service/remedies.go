@@ -63,7 +63,7 @@ func eventOfExpiry(c *fsm.Command) audit.Event {
 
 // resetClockMark proposes a ResetClockMark command with a time that a quorum's clocks confirm. It
 // waits for the voters in its own goroutine.
-func (q *requestHandler) resetClockMark(caller transport.Caller, c fsm.Command, trace []byte, reply func(*kvoncev1.Response)) error {
+func (q *requestHandler) resetClockMark(caller transport.Caller, c fsm.Command, trace []byte, reply replyFunc) error {
 	if err := q.admit(caller.Credentials, &c); err != nil {
 		return err
 	}

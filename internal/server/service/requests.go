@@ -1,150 +1,116 @@
 package service
 
 import (
-	"errors"
 	"sync/atomic"
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/replica"
 	"github.com/kvonce/kvonce/internal/server/audit"
 	"github.com/kvonce/kvonce/internal/server/health"
-	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// requestHandler executes client requests against a replica.
+// replyFunc sends the response to one request. It must be called exactly once, from any goroutine.
+//
+// A step that must act when the request ends wraps the function. A method that takes a replyFunc and
+// returns an error has not called the function if the error is not nil, so its caller must.
+type replyFunc = func(*kvoncev1.Response)
+
+// requestHandler executes client requests against a replica. It is safe for concurrent use.
 type requestHandler struct {
-	replica *replica.Replica
-	remotes Remotes
-	audit   *audit.Log // nil if audit logging is disabled
+	replica  *replica.Replica
+	remotes  Remotes
+	keepsTLS bool // see Identity.KeepsTLS
+
+	// The limits that admit a request.
+	budgets *budget.Node
+	results resultWindows
+	disks   *health.DiskMonitor
+	// removing is true while the removal of a user or token is in flight; see admitExclusively.
+	removing atomic.Bool
+
+	// This node's contact with the leader.
+	leaderLink leaderLink
+	// leaderless holds the reason why this node does not know of a leader. It is nil or empty if
+	// the reason is unknown.
+	leaderless  atomic.Pointer[string]
+	unreachable atomic.Pointer[unreachableLeader]
+
+	// Results that several requests share.
+	backlogs     backlogCache
+	sharedFrames sharedFrames
+
+	// The remaining fields only report what happens.
+	audit   *audit.Log   // nil if audit logging is disabled
+	tracer  trace.Tracer // nil if tracing is disabled
+	latency *latencyHistogram
+	usage   *health.UsageMonitor
 	// replayed counts the retries that got a stored response.
 	replayed atomic.Uint64
 	// duplicates counts the responses that were replayed or that reported a duplicate message. A
 	// response in both categories is counted once.
 	duplicates atomic.Uint64
-	// leaderless holds the reason why this node does not know of a leader. It is nil or empty if
-	// the reason is unknown.
-	leaderless  atomic.Pointer[string]
-	unreachable atomic.Pointer[unreachableLeader]
 	// delivered counts inbox results by status.
 	delivered     deliveryCounters
 	consumerCalls consumerCalls
-	backlogs      backlogCache
-	latency       *latencyHistogram
-	tracer        trace.Tracer // nil if tracing is disabled
-	keepsTLS      bool         // see Identity.KeepsTLS
-	budgets       *budget.Node
-	leaderLink    leaderLink
-	results       resultWindows
-	sharedFrames  sharedFrames
-	removing      atomic.Bool // see admitExclusively
-	disks         *health.DiskMonitor
-	usage         *health.UsageMonitor
 }
 
 // Do implements transport.Backend. Every request of a client session enters here.
-func (s *Service) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+func (s *Service) Do(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) {
 	q := s.started.Load()
 	if q == nil {
 		reply(responseToError(replica.ErrNotReady))
 		return
 	}
-	reply, err := q.reserveResult(c, r.GetUnregistered(), reply)
+	reply, err := q.reserveResult(caller, r.GetUnregistered(), reply)
 	if err != nil {
 		reply(q.rejection(err))
 		return
 	}
-	q.doOrForward(c, r, reply)
+	if leader := q.forwardingTarget(r); leader != "" {
+		q.forwardInOrder(leader, caller, r, reply)
+		return
+	}
+	q.handle(caller, r, reply)
 }
 
-// Do starts handling one request. It calls the reply function exactly once.
-func (q *requestHandler) Do(c transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+// handle starts a request on this node, and does not wait for its response.
+func (q *requestHandler) handle(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) {
+	// The response passes through these wrappers in reverse order.
 	method := methodOf(r)
-	reply = q.traced(method, &r.Trace, q.timed(method, q.audited(c, r, reply)))
-	reply, err := q.takeShare(c.Credentials, r, reply)
+	reply = q.audited(caller, r, reply)
+	reply = q.timed(method, reply)
+	reply = q.traced(method, &r.Trace, reply)
+	reply, err := q.takeShare(caller.Credentials, r, reply)
 	if err != nil {
 		reply(q.rejection(err))
 		return
 	}
-	switch k := r.GetKind().(type) {
-	case *kvoncev1.Request_Write:
-		err = q.write(c, r, reply)
-	case *kvoncev1.Request_Cancel:
-		err = q.cancel(c, k.Cancel, reply)
-	case *kvoncev1.Request_Touch:
-		err = q.keepalive(c, k.Touch.GetProgress(), reply)
-	case *kvoncev1.Request_Register:
-		err = q.register(c, k.Register, reply)
-	case *kvoncev1.Request_Close:
-		err = q.closeClient(c, k.Close, reply)
-	case *kvoncev1.Request_Unregistered:
-		err = q.unregistered(c, r, reply)
-	case *kvoncev1.Request_Read:
-		err = q.read(c.Credentials, k.Read, reply)
-	default:
-		err = invalid("request", "is missing or of an unknown kind")
-	}
-	if err != nil {
+	if err := q.dispatch(caller, r, reply); err != nil {
 		reply(q.rejection(err))
 	}
 }
 
-// rejection builds the response for a request that failed without a result from the state machine.
-// It adds a leader hint if the outcome is REFUSED.
-func (q *requestHandler) rejection(err error) *kvoncev1.Response {
-	leader := q.replica.Leader()
-	if leader == nil && errors.Is(err, replica.ErrNotLeader) {
-		err = replica.ErrNotReady // there is no leader to redirect the client to
+// dispatch passes a request to the method for its kind.
+func (q *requestHandler) dispatch(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) error {
+	switch kind := r.GetKind().(type) {
+	case *kvoncev1.Request_Write:
+		return q.write(caller, r, reply)
+	case *kvoncev1.Request_Cancel:
+		return q.cancel(caller, kind.Cancel, reply)
+	case *kvoncev1.Request_Touch:
+		return q.keepalive(caller, kind.Touch.GetProgress(), reply)
+	case *kvoncev1.Request_Register:
+		return q.register(caller, kind.Register, reply)
+	case *kvoncev1.Request_Close:
+		return q.closeClient(caller, kind.Close, reply)
+	case *kvoncev1.Request_Unregistered:
+		return q.unregistered(caller, r, reply)
+	case *kvoncev1.Request_Read:
+		return q.read(caller.Credentials, kind.Read, reply)
 	}
-	out := responseToError(err)
-	if out.Outcome == kvoncev1.Outcome_REFUSED {
-		out.Leader = leader
-	}
-	if v := q.replica.View(); v.Initialized() {
-		out.ClusterTimeMs = v.Time()
-	}
-	return out
-}
-
-// onResult returns the callback for a proposal. The callback converts the result to a response,
-// updates the counters and calls reply.
-func (q *requestHandler) onResult(creds access.Credentials, reply func(*kvoncev1.Response)) func(fsm.Result, error) {
-	return func(r fsm.Result, err error) {
-		if err != nil {
-			reply(q.rejection(err))
-			return
-		}
-		if r.Replayed {
-			q.replayed.Add(1)
-		}
-		if r.IsBatch() {
-			reply(q.respondToBatch(creds, &r))
-		} else {
-			reply(q.respond(creds, &r))
-		}
-	}
-}
-
-// respond converts the result of one command, or of one message in a batch, and counts it.
-func (q *requestHandler) respond(creds access.Credentials, r *fsm.Result) *kvoncev1.Response {
-	return q.respondInto(new(kvoncev1.Response), creds, r)
-}
-
-// respondInto overwrites out, so that a batch can reuse it.
-func (q *requestHandler) respondInto(out *kvoncev1.Response, creds access.Credentials, r *fsm.Result) *kvoncev1.Response {
-	responseInto(out, r)
-	if out.Paused && q.replica.View().Inbox().AllPaused() {
-		out.Message = allPausedMessage
-	}
-	q.addClusterLimits(out.GetCommand().GetInbox())
-	if r.Replayed || isDuplicate(out.GetCommand().GetInbox().GetStatus()) {
-		q.duplicates.Add(1)
-	}
-	q.withholdOps(creds, r, out.GetCommand())
-	q.delivered.count(out, r.Time)
-	return out
+	return invalid("request", "is missing or of an unknown kind")
 }

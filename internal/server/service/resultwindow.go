@@ -60,8 +60,8 @@ func (w *resultWindows) give(session uint64, user budget.User, size int) {
 // reserveResult counts an unregistered command against its caller's windows until the returned reply
 // function is called. The quota for stored responses does the same for registered writes.
 func (q *requestHandler) reserveResult(
-	c transport.Caller, m *kvoncev1.Command, reply func(*kvoncev1.Response),
-) (func(*kvoncev1.Response), error) {
+	c transport.Caller, m *kvoncev1.Command, reply replyFunc,
+) (replyFunc, error) {
 	if m == nil || c.Session == 0 {
 		return reply, nil
 	}
@@ -75,7 +75,10 @@ func (q *requestHandler) reserveResult(
 	if !q.results.take(c.Session, user, size) {
 		return reply, errTooManyResults
 	}
-	return func(out *kvoncev1.Response) { q.results.give(c.Session, user, size); reply(out) }, nil
+	return func(response *kvoncev1.Response) {
+		q.results.give(c.Session, user, size)
+		reply(response)
+	}, nil
 }
 
 // expectedResult returns the size of the values that a command would return in the given state.

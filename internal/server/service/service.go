@@ -41,10 +41,17 @@ func New(self Identity, log *audit.Log) *Service {
 // Start begins serving requests from the replica r. Requests that need another node are sent
 // through the given Remotes.
 func (s *Service) Start(r *replica.Replica, remotes Remotes) {
-	s.started.Store(&requestHandler{replica: r, remotes: remotes, audit: s.audit, budgets: s.budgets,
-		latency: newLatencyHistogram(), tracer: s.self.Tracer, keepsTLS: s.self.KeepsTLS,
-		disks: health.NewDiskMonitor(r, s.self.Disk, s.self.Inodes),
-		usage: health.NewUsageMonitor(r)})
+	s.started.Store(&requestHandler{
+		replica:  r,
+		remotes:  remotes,
+		keepsTLS: s.self.KeepsTLS,
+		budgets:  s.budgets,
+		disks:    health.NewDiskMonitor(r, s.self.Disk, s.self.Inodes),
+		audit:    s.audit,
+		tracer:   s.self.Tracer,
+		latency:  newLatencyHistogram(),
+		usage:    health.NewUsageMonitor(r),
+	})
 }
 
 // Leaderless records why this node does not know of a leader. Pass an empty string once a leader is

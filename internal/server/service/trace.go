@@ -13,7 +13,7 @@ import (
 // traced starts a span if the caller is tracing the request, and returns a reply function that ends
 // the span. It replaces the caller's span context in *spanContext with the context of the new span,
 // so that later work on the request creates child spans.
-func (q *requestHandler) traced(method string, spanContext *[]byte, reply func(*kvoncev1.Response)) func(*kvoncev1.Response) {
+func (q *requestHandler) traced(method string, spanContext *[]byte, reply replyFunc) replyFunc {
 	if q.tracer == nil || len(*spanContext) == 0 {
 		return reply
 	}
@@ -21,8 +21,11 @@ func (q *requestHandler) traced(method string, spanContext *[]byte, reply func(*
 	ctx, span := q.tracer.Start(ctx, "kvonce "+method, trace.WithSpanKind(trace.SpanKindServer))
 	*spanContext = tracecontext.Of(ctx)
 	return func(out *kvoncev1.Response) {
-		span.SetAttributes(attribute.String("kvonce.code", out.GetCode().String()), attribute.Int64("kvonce.index", int64(out.GetIndex())),
-			attribute.Bool("kvonce.replayed", out.GetReplayed()))
+		span.SetAttributes(
+			attribute.String("kvonce.code", out.GetCode().String()),
+			attribute.Int64("kvonce.index", int64(out.GetIndex())),
+			attribute.Bool("kvonce.replayed", out.GetReplayed()),
+		)
 		span.End()
 		reply(out)
 	}

@@ -15,11 +15,17 @@ func (r *Replica) BlockLoopAtNextVote(until <-chan struct{}) {
 // BlockApply holds up Raft's apply goroutine until the channel is closed. Call it while that
 // goroutine is idle.
 func (r *Replica) BlockApply(until <-chan struct{}) {
-	wait := r.machine.waitStored
-	r.machine.waitStored = func(index uint64) error {
-		<-until
-		return wait(index)
-	}
+	r.machine.disk = blockedLog{r.machine.disk, until}
+}
+
+type blockedLog struct {
+	localLog
+	until <-chan struct{}
+}
+
+func (l blockedLog) Wait(index uint64) error {
+	<-l.until
+	return l.localLog.Wait(index)
 }
 
 // AcceptAnyBacklog lets entries fill Raft's apply queue, as a long log does at startup.

@@ -76,7 +76,7 @@ func New(c Config) (*Replica, error) {
 		syncLatency: newLatencyHistogram("disk_sync", "Time to write and sync a batch of Raft log entries, in seconds.")}
 	r.machine = newMachine(c.Log, c.PrepareLevel, c.Fatal)
 	r.machine.watches = watch.NewHub(c.Tuning.WatchHistoryBytes)
-	r.machine.beforePublish = r.beforePublish
+	r.machine.viewObserver = r
 	r.machine.beforeApply = c.BeforeApply
 	r.machine.useArchive(c.Stores, c.Tuning.ArchiveRecords)
 	r.digestCheck = &digestChecker{self: c.ID, machine: r.machine, remotes: c.Remotes, log: c.Log}

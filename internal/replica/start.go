@@ -100,7 +100,7 @@ func (r *Replica) guardStores() (raft.LogStore, raft.SnapshotStore, error) {
 	if r.ahead, err = raftguard.NewAhead(r.watched); err != nil {
 		return nil, nil, fmt.Errorf("log: %w", err)
 	}
-	r.machine.waitStored = r.ahead.Wait
+	r.machine.disk = r.ahead
 	cache, err := raft.NewLogCache(logCacheSize, hookedLog{r.ahead, r.config.Directories, r.config.PrepareLevel})
 	if err != nil {
 		return nil, nil, err
@@ -127,7 +127,7 @@ func (r *Replica) guardTransport() {
 	r.laggards = newLaggards(timedAppends{inner, &r.diskSpeed}, r.machine)
 	r.reconnect = newReconnectTransport(r.laggards)
 	r.transport = raftguard.NewTransport(&campaignGate{r.reconnect, r.clocks.mayCampaign}, r.config.ID)
-	r.machine.onCommit = r.transport.AnnounceCommit
+	r.machine.followers = r.transport
 	r.transport.SetStored(r.ahead.Stored)
 	r.transport.SetInstallGate(r.digestCheck.mayInstall)
 	r.transport.SetConfirmed(func(id raft.ServerID, index uint64) { r.config.Confirmed.Note(string(id), index) })

@@ -14,25 +14,29 @@ func (m *machine) View() *fsm.State { return m.view.Load() }
 // At least that much time has passed since the cluster time of any view that the caller already has.
 func (r *Replica) SinceLastEntry() time.Duration { return time.Since(*r.machine.advancedAt.Load()) }
 
+// publish makes a copy of the state the new view. The caller must hold stateMu.
 func (m *machine) publish() {
 	view := m.state.Copy()
-	if old := m.View(); old == nil || old.Index() != view.Index() {
+	current := m.View()
+	hasAdvanced := current == nil || current.Index() != view.Index()
+	if hasAdvanced {
 		m.advancedAt.Store(new(time.Now()))
 	}
-	if m.archiver != nil {
-		defer m.archiver.observe(view)
+	if m.viewObserver != nil {
+		m.viewObserver.beforePublish(view)
 	}
-	if m.beforePublish != nil {
-		m.beforePublish(view)
-	}
-	m.notifyWatchers(m.view.Swap(view), view)
+	previous := m.view.Swap(view)
+	m.notifyWatchers(previous, view)
 	m.wakeWaiters()
+	if m.archiver != nil {
+		m.archiver.observe(view)
+	}
 }
 
 // wakeWaiters makes the callers of nextPublish check their conditions again.
 func (m *machine) wakeWaiters() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.changedMu.Lock()
+	defer m.changedMu.Unlock()
 	close(m.changed)
 	m.changed = make(chan struct{})
 }
@@ -55,8 +59,8 @@ func (m *machine) notifyWatchers(old, view *fsm.State) {
 
 // nextPublish returns a channel that is closed when the next view is published.
 func (m *machine) nextPublish() <-chan struct{} {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.changedMu.Lock()
+	defer m.changedMu.Unlock()
 	return m.changed
 }
 

@@ -1,65 +1,65 @@
 package inbox
 
 // resolve applies an operator's verdict to an uncertain or stopped message.
-func (x *call) resolve() Decision {
-	r, ok := x.b.record(&x.Key)
-	s, stopped := x.b.Stopped(x.Key)
+func (d *decider) resolve() Decision {
+	record, ok := d.inbox.record(&d.call.Key)
+	stop, stopped := d.inbox.Stopped(d.call.Key)
 	switch {
 	case !ok && stopped:
-		return x.resolveUnrecorded(s)
+		return d.resolveUnrecorded(stop)
 	case !ok:
 		return reject(&Problem{NotFound, 0, "message_key"})
-	case r.State != Uncertain && !r.External && !stopped, r.State.finished(), r.State == Dead && !stopped:
+	case record.State != Uncertain && !record.External && !stopped, record.State.finished(), record.State == Dead && !stopped:
 		return reject(&Problem{NotResolvable, 0, "state"})
-	case x.at.Time < r.Lease: // the lease holder may still complete the message
-		return reject(&Problem{NotResolvable, r.Lease, "lease"})
-	case r.State == Dead:
-		return x.resolveDead(r, s)
+	case d.at.Time < record.Lease: // the lease holder may still complete the message
+		return reject(&Problem{NotResolvable, record.Lease, "lease"})
+	case record.State == Dead:
+		return d.resolveDead(record, stop)
 	}
-	return x.applyVerdict(r, s)
+	return d.applyVerdict(record, stop)
 }
 
-// applyVerdict resolves r and ends its stop s, which may be nil. It issues a new fencing token, so
+// applyVerdict resolves the record and ends its stop, which may be nil. It issues a new fencing token, so
 // that no earlier worker can complete the message.
-func (x *call) applyVerdict(r *Record, s *StopRecord) Decision {
-	if uint64(len(x.Result)) > x.lim.ResultBytes {
-		return reject(&Problem{ResultTooLarge, x.lim.ResultBytes, "result"})
+func (d *decider) applyVerdict(record *Record, stop *StopRecord) Decision {
+	if uint64(len(d.call.Result)) > d.limits.ResultBytes {
+		return reject(&Problem{ResultTooLarge, d.limits.ResultBytes, "result"})
 	}
-	next := *r
-	next.Since, next.Fence, next.Owner, next.Alone = x.at.Time, x.b.fence+1, [16]byte{}, false
-	c := Change{record: &next, fence: next.Fence, unstop: s}
+	next := *record
+	next.Since, next.Fence, next.Owner, next.Alone = d.at.Time, d.inbox.fence+1, [16]byte{}, false
+	change := Change{record: &next, fence: next.Fence, unstop: stop}
 	switch {
-	case x.Verdict == WasApplied:
-		next.State, next.Succeeded, next.Result = Completed, true, clone(x.Result)
-		x.advanceEntity(&next, &c)
-		x.settleLetters(r, &c)
-	case x.Verdict == WasNotApplied:
+	case d.call.Verdict == WasApplied:
+		next.State, next.Succeeded, next.Result = Completed, true, clone(d.call.Result)
+		d.advanceEntity(&next, &change)
+		d.settleLetters(record, &change)
+	case d.call.Verdict == WasNotApplied:
 		next.State, next.LostGrants, next.Crashes = Released, 0, 0
 		next.clearExternal()
-	case r.AnyFingerprint:
-		next.State, c.letter = Dead, x.unclaimedLetter()
+	case record.AnyFingerprint:
+		next.State, change.letter = Dead, d.unclaimedLetter()
 	default:
 		next.State = Dead
-		d := x.deadLetterRejected(&next, ReasonResolved, c)
-		d.Response.Status = Changed
-		return d
+		decision := d.deadLetterRejected(&next, ReasonResolved, change)
+		decision.Response.Status = Changed
+		return decision
 	}
-	return respond(responseFor(Changed, &next)).with(c)
+	return respond(responseFor(Changed, &next)).with(change)
 }
 
-func (x *call) setConsumer() Decision {
-	old, known := x.consumer, x.consumer != nil
-	if !known && !x.Declared {
+func (d *decider) setConsumer() Decision {
+	old, known := d.consumer, d.consumer != nil
+	if !known && !d.call.Declared {
 		return respond(Response{Status: Changed})
 	}
-	if !known && uint64(x.b.consumers.Len()) >= x.lim.Consumers {
-		return reject(&Problem{Full, x.lim.Consumers, "inbox_consumers"})
+	if !known && uint64(d.inbox.consumers.Len()) >= d.limits.Consumers {
+		return reject(&Problem{Full, d.limits.Consumers, "inbox_consumers"})
 	}
-	next := &Consumer{ConsumerKey: x.ConsumerKey, Declared: x.Declared, RetentionPeriods: x.lim.defaultPeriods(x.Scope)}
-	if x.Declared {
-		next.RetentionPeriods = x.Periods.withDefaults(x.lim.defaultPeriods(x.Scope).Retention)
-		if p := next.RetentionPeriods.check(); p != nil {
-			return reject(p)
+	next := &Consumer{ConsumerKey: d.call.ConsumerKey, Declared: d.call.Declared, RetentionPeriods: d.limits.defaultPeriods(d.call.Scope)}
+	if d.call.Declared {
+		next.RetentionPeriods = d.call.Periods.withDefaults(d.limits.defaultPeriods(d.call.Scope).Retention)
+		if problem := next.RetentionPeriods.check(); problem != nil {
+			return reject(problem)
 		}
 	}
 	if known && *old == *next {
@@ -108,63 +108,63 @@ func (s *RetentionPeriods) check() *Problem {
 	return nil
 }
 
-func (x *call) deadLetter() (*DeadLetter, *Problem) {
-	d, ok := x.b.letters.Get(letterKey{x.Key, x.Fingerprint})
+func (d *decider) deadLetter() (*DeadLetter, *Problem) {
+	letter, ok := d.inbox.letters.Get(letterKey{d.call.Key, d.call.Fingerprint})
 	if !ok {
 		return nil, &Problem{NotFound, 0, "dead letter"}
 	}
-	return d, nil
+	return letter, nil
 }
 
 // redrive releases a dead letter for republishing under a new message key. A dead letter can be
 // redriven only once; a retry of the same request gets the same response.
-func (x *call) redrive() Decision {
-	d, p := x.deadLetter()
-	if p != nil {
-		return reject(p)
+func (d *decider) redrive() Decision {
+	letter, problem := d.deadLetter()
+	if problem != nil {
+		return reject(problem)
 	}
-	if d.Retried {
+	if letter.Retried {
 		return reject(&Problem{KeyTaken, 0, DetailRetried})
 	}
-	if d.ReplacedBy != "" {
+	if letter.ReplacedBy != "" {
 		return reject(&Problem{KeyTaken, 0, DetailReplaced})
 	}
-	a := Response{Status: Changed, Payload: d.Payload, PayloadBytes: d.PayloadBytes}
-	if d.Redrive != "" {
-		if d.Redrive != x.RedriveKey || d.Redriven != x.NewMessage {
+	response := Response{Status: Changed, Payload: letter.Payload, PayloadBytes: letter.PayloadBytes}
+	if letter.Redrive != "" {
+		if letter.Redrive != d.call.RedriveKey || letter.Redriven != d.call.NewMessage {
 			return reject(&Problem{KeyTaken, 0, "redrive_key"})
 		}
-		return respond(a)
+		return respond(response)
 	}
-	if _, taken := x.b.record(&Key{x.ConsumerKey, x.NewMessage}); taken {
+	if _, taken := d.inbox.record(&Key{d.call.ConsumerKey, d.call.NewMessage}); taken {
 		return reject(&Problem{KeyTaken, 0, "new_message_key"})
 	}
-	next := *d
-	next.Redriven, next.Redrive, next.RedrivenAt = x.NewMessage, x.RedriveKey, x.at.Time
-	return respond(a).with(Change{letter: &next, closed: x.closeSiblings(d.Fingerprint, (*DeadLetter).open)})
+	next := *letter
+	next.Redriven, next.Redrive, next.RedrivenAt = d.call.NewMessage, d.call.RedriveKey, d.at.Time
+	return respond(response).with(Change{letter: &next, closed: d.closeSiblings(letter.Fingerprint, (*DeadLetter).open)})
 }
 
-func (x *call) discard() Decision {
-	d, p := x.deadLetter()
-	if p != nil {
-		return reject(p)
+func (d *decider) discard() Decision {
+	letter, problem := d.deadLetter()
+	if problem != nil {
+		return reject(problem)
 	}
-	c := Change{discard: &letterKey{d.Key, d.Fingerprint}}
-	if d.Redrive != "" { // see siblingRedriven, which will no longer find it
-		c.closed = x.closeSiblings(d.Fingerprint, (*DeadLetter).open)
+	change := Change{discard: &letterKey{letter.Key, letter.Fingerprint}}
+	if letter.Redrive != "" { // see siblingRedriven, which will no longer find it
+		change.closed = d.closeSiblings(letter.Fingerprint, (*DeadLetter).open)
 	}
-	return respond(Response{Status: Changed}).with(c)
+	return respond(Response{Status: Changed}).with(change)
 }
 
-func (x *call) attach() Decision {
-	d, p := x.deadLetter()
-	if p != nil {
-		return reject(p)
+func (d *decider) attach() Decision {
+	letter, problem := d.deadLetter()
+	if problem != nil {
+		return reject(problem)
 	}
-	next := *d
-	x.keepPayload(&next)
-	if p := x.checkByteQuotas(uint64(len(next.Payload)-len(d.Payload)), true); p != nil {
-		return reject(p)
+	next := *letter
+	d.keepPayload(&next)
+	if problem := d.checkByteQuotas(uint64(len(next.Payload)-len(letter.Payload)), true); problem != nil {
+		return reject(problem)
 	}
 	return respond(Response{Status: Changed}).with(Change{letter: &next})
 }

@@ -46,80 +46,82 @@ func (d *Decision) Ran(lim *Limits, result, response []byte, succeeded bool) *Pr
 	return nil
 }
 
-// call holds the context in which one Call is evaluated.
-type call struct {
-	*Call
+// decider holds everything that the decision on one call depends on. Its methods never modify the
+// inbox.
+type decider struct {
+	call *Call
+	// consumer is the record of the call's consumer, or nil if the inbox has none.
 	consumer *Consumer
-	b        *Inbox
+	inbox    *Inbox
 	at       Moment
-	lim      Limits
+	limits   Limits
 }
 
 // Decide evaluates a call without applying it. The caller must commit or discard the resulting
-// change before calling Decide again. To save memory, Decide may replace the consumer name in c
+// change before calling Decide again. To save memory, Decide may replace the consumer name in the call
 // with an equal string.
-func (b *Inbox) Decide(at Moment, lim *Limits, c *Call) Decision {
-	if p := c.Check(); p != nil {
-		return reject(p)
+func (b *Inbox) Decide(at Moment, limits *Limits, call *Call) Decision {
+	if problem := call.Check(); problem != nil {
+		return reject(problem)
 	}
-	x := &call{Call: c, b: b, at: at, lim: *lim}
-	if known, ok := b.consumer(c.ConsumerKey); ok {
-		x.consumer, c.ConsumerKey = known, known.ConsumerKey // share one name string among the consumer's records
+	d := &decider{call: call, inbox: b, at: at, limits: *limits}
+	if known, ok := b.consumer(call.ConsumerKey); ok {
+		d.consumer, call.ConsumerKey = known, known.ConsumerKey // share one name string among the consumer's records
 	}
-	d := x.decide()
-	if !lim.TrackFailures {
-		d.Response.MaybeSent, d.Response.SameSequence = false, false
+	decision := d.decide()
+	if !limits.TrackFailures {
+		decision.Response.MaybeSent, decision.Response.SameSequence = false, false
 	}
-	return d
+	return decision
 }
 
-func (x *call) decide() Decision {
-	if (x.Kind == Process || x.Kind == Begin) && x.b.Paused(x.ConsumerKey) {
+func (d *decider) decide() Decision {
+	if (d.call.Kind == Process || d.call.Kind == Begin) && d.inbox.Paused(d.call.ConsumerKey) {
 		return reject(&Problem{Full, 0, DetailPaused})
 	}
-	if x.IfVersion != "" {
-		if p := x.checkVersion(); p != nil {
-			return reject(p)
+	if d.call.IfVersion != "" {
+		if problem := d.checkVersion(); problem != nil {
+			return reject(problem)
 		}
 	}
-	switch x.Kind {
+	switch d.call.Kind {
 	case Process:
-		return x.process()
+		return d.process()
 	case Begin:
-		return x.begin()
+		return d.begin()
 	case Extend:
-		return x.extend()
+		return d.extend()
 	case Complete:
-		return x.complete()
+		return d.complete()
 	case Abandon, Release:
-		return x.abandon()
+		return d.abandon()
 	case Resolve:
-		return x.resolve()
+		return d.resolve()
 	case SetConsumer:
-		return x.setConsumer()
+		return d.setConsumer()
 	case Redrive:
-		return x.redrive()
+		return d.redrive()
 	case Discard:
-		return x.discard()
+		return d.discard()
 	case Retry, RetryCorrected:
-		return x.retry()
+		return d.retry()
 	case Stop:
-		return x.stop()
+		return d.stop()
 	case Unstop:
-		return x.unstop()
+		return d.unstop()
 	case Pause, Resume, PauseAll, ResumeAll:
-		return x.pause()
+		return d.pause()
 	}
-	return x.attach()
+	return d.attach()
 }
 
 // replay responds to a delivery of a message that must not run again.
-func (x *call) replay(r *Record) Decision {
-	a := replayResponse(r)
-	if r.State.terminal() {
-		a.Until = r.Since + x.b.retentionFor(r.ConsumerKey, KindRecord)
+func (d *decider) replay(record *Record) Decision {
+	response := replayResponse(record)
+	if record.State.terminal() {
+		response.Until = record.Since + d.inbox.retentionFor(record.ConsumerKey, KindRecord)
 	}
-	return Decision{Response: a, Stored: r.Response, Succeeded: r.Succeeded}
+	return Decision{Response: response, Stored: record.Response, Succeeded: record.Succeeded}
 }
 
 // decideExisting handles the cases in which a delivery cannot proceed:
@@ -129,23 +131,23 @@ func (x *call) replay(r *Record) Decision {
 //   - The message's lease is still active.
 //
 // It reports whether one of these cases applies.
-func (x *call) decideExisting(r *Record) (Decision, bool) {
-	if d, ok := x.decideStopped(r); ok {
-		return d, true
+func (d *decider) decideExisting(record *Record) (Decision, bool) {
+	if decision, ok := d.decideStopped(record); ok {
+		return decision, true
 	}
 	switch {
-	case r == nil:
-		return x.decideDeadLettered()
-	case r.AnyFingerprint:
-		return x.decideResolvedUnseen(r), true
-	case r.Fingerprint != x.Fingerprint:
-		return x.conflict(r), true
-	case r.State.terminal() || r.State == Uncertain:
-		return x.replay(r), true
-	case r.State == InProgress && x.at.Time < r.Lease:
-		return respond(waitResponse(r, r.Lease)), true
-	case r.External && !x.External: // the caller would not send the downstream key, so a retry is unsafe
-		return respond(responseFor(UncertainMessage, r)), true
+	case record == nil:
+		return d.decideDeadLettered()
+	case record.AnyFingerprint:
+		return d.decideResolvedUnseen(record), true
+	case record.Fingerprint != d.call.Fingerprint:
+		return d.conflict(record), true
+	case record.State.terminal() || record.State == Uncertain:
+		return d.replay(record), true
+	case record.State == InProgress && d.at.Time < record.Lease:
+		return respond(waitResponse(record, record.Lease)), true
+	case record.External && !d.call.External: // the caller would not send the downstream key, so a retry is unsafe
+		return respond(responseFor(UncertainMessage, record)), true
 	}
 	return Decision{}, false
 }
@@ -153,102 +155,102 @@ func (x *call) decideExisting(r *Record) (Decision, bool) {
 // decideDeadLettered handles a delivery of a dead-lettered message whose key is no longer in use.
 // The message must not run, because it may be redriven under another key, or may already have been.
 // It would then take effect twice.
-func (x *call) decideDeadLettered() (Decision, bool) {
-	if x.b.letters.Len() == 0 {
+func (d *decider) decideDeadLettered() (Decision, bool) {
+	if d.inbox.letters.Len() == 0 {
 		return Decision{}, false
 	}
-	d, ok := x.b.letters.Get(letterKey{x.Key, x.Fingerprint})
+	letter, ok := d.inbox.letters.Get(letterKey{d.call.Key, d.call.Fingerprint})
 	if !ok {
-		return x.claimLetter(nil)
+		return d.claimLetter(nil)
 	}
-	if d.Retried {
+	if letter.Retried {
 		return Decision{}, false
 	}
-	a := Response{Status: Conflict}
-	if d.Reason != ReasonConflict {
-		a.Status = DeadMessage
+	response := Response{Status: Conflict}
+	if letter.Reason != ReasonConflict {
+		response.Status = DeadMessage
 	}
-	return x.writeDeadLetter(*d, &Record{Fingerprint: d.Original}, a, Change{}), true
+	return d.writeDeadLetter(*letter, &Record{Fingerprint: letter.Original}, response, Change{}), true
 }
 
-func (x *call) process() Decision {
-	r, _ := x.b.record(&x.Key)
-	if d, ok := x.decideExisting(r); ok {
-		return d
+func (d *decider) process() Decision {
+	record, _ := d.inbox.record(&d.call.Key)
+	if decision, ok := d.decideExisting(record); ok {
+		return decision
 	}
-	next := x.nextRecord(r)
-	if x.isSuperseded(next) {
-		return x.markStale(r, next)
+	next := d.nextRecord(record)
+	if d.isSuperseded(next) {
+		return d.markStale(record, next)
 	}
-	if holder := x.entityHolder(x.Entity, false); holder != nil {
-		return respond(waitResponse(r, holder.Lease))
+	if holder := d.entityHolder(d.call.Entity, false); holder != nil {
+		return respond(waitResponse(record, holder.Lease))
 	}
-	c := Change{record: next}
-	if r != nil { // invalidate the previous fencing token
-		c.fence = x.b.fence + 1
-		next.Fence = c.fence
+	change := Change{record: next}
+	if record != nil { // invalidate the previous fencing token
+		change.fence = d.inbox.fence + 1
+		next.Fence = change.fence
 	}
 	next.State = Completed
-	x.advanceEntity(next, &c)
-	if p := x.admit(r, next, &c, len(x.Result)); p != nil {
-		return reject(p)
+	d.advanceEntity(next, &change)
+	if problem := d.admit(record, next, &change, len(d.call.Result)); problem != nil {
+		return reject(problem)
 	}
-	return Decision{Response: responseFor(Processed, next), Run: true, Change: c, recordFailed: x.RecordFailed}
+	return Decision{Response: responseFor(Processed, next), Run: true, Change: change, recordFailed: d.call.RecordFailed}
 }
 
-func (x *call) begin() Decision {
-	r, _ := x.b.record(&x.Key)
-	if r != nil && r.Fingerprint == x.Fingerprint && x.holdsGrant(r) {
-		return respond(granted(r))
+func (d *decider) begin() Decision {
+	record, _ := d.inbox.record(&d.call.Key)
+	if record != nil && record.Fingerprint == d.call.Fingerprint && d.holdsGrant(record) {
+		return respond(granted(record))
 	}
-	if d, ok := x.decideExisting(r); ok {
-		return d
+	if decision, ok := d.decideExisting(record); ok {
+		return decision
 	}
-	next := x.nextRecord(r)
-	if x.isSuperseded(next) {
-		return x.markStale(r, next)
+	next := d.nextRecord(record)
+	if d.isSuperseded(next) {
+		return d.markStale(record, next)
 	}
-	lease, p := x.leaseDuration()
-	if p != nil {
-		return reject(p)
+	lease, problem := d.leaseDuration()
+	if problem != nil {
+		return reject(problem)
 	}
-	if holder := x.entityHolder(x.Entity, x.External); holder != nil {
-		return respond(waitResponse(r, holder.Lease))
+	if holder := d.entityHolder(d.call.Entity, d.call.External); holder != nil {
+		return respond(waitResponse(record, holder.Lease))
 	}
-	if x.External {
-		if d, done := x.checkExternal(r, next, lease); done {
-			return d
+	if d.call.External {
+		if decision, done := d.checkExternal(record, next, lease); done {
+			return decision
 		}
 	}
-	c := x.grant(next, lease)
-	if p := x.admit(r, next, &c, 0); p != nil {
-		return reject(p)
+	change := d.grant(next, lease)
+	if problem := d.admit(record, next, &change, 0); problem != nil {
+		return reject(problem)
 	}
-	return respond(granted(next)).with(c)
+	return respond(granted(next)).with(change)
 }
 
 // grant leases the message to the caller with a new fencing token.
-func (x *call) grant(next *Record, lease uint64) Change {
-	c := Change{record: next, fence: x.b.fence + 1}
-	x.countLostGrant(next)
-	next.State, next.Fence, next.Owner, next.Lease = InProgress, c.fence, x.Owner, x.at.Time+lease
+func (d *decider) grant(next *Record, lease uint64) Change {
+	change := Change{record: next, fence: d.inbox.fence + 1}
+	d.countLostGrant(next)
+	next.State, next.Fence, next.Owner, next.Lease = InProgress, change.fence, d.call.Owner, d.at.Time+lease
 	next.Attempts++
-	return c
+	return change
 }
 
 // countLostGrant counts the grant that a new one takes over. The loss is blamed on the message only
 // if its worker ran nothing else. A worker that asks again for its own grant has not crashed.
-func (x *call) countLostGrant(r *Record) {
-	if !x.lim.TrackLeases {
+func (d *decider) countLostGrant(record *Record) {
+	if !d.limits.TrackLeases {
 		return
 	}
-	if r.State == InProgress && r.Owner != x.Owner {
-		r.LostGrants++
-		if r.Alone {
-			r.Crashes++
+	if record.State == InProgress && record.Owner != d.call.Owner {
+		record.LostGrants++
+		if record.Alone {
+			record.Crashes++
 		}
 	}
-	r.Alone = x.Alone
+	record.Alone = d.call.Alone
 }
 
 func granted(r *Record) Response {
@@ -260,36 +262,36 @@ func granted(r *Record) Response {
 	return a
 }
 
-// holdsGrant reports whether the caller holds an unexpired grant for r.
-func (x *call) holdsGrant(r *Record) bool {
-	return r.State == InProgress && r.Owner == x.Owner && x.at.Time < r.Lease && x.withinWindow(r, 0)
+// holdsGrant reports whether the caller holds an unexpired grant for the record.
+func (d *decider) holdsGrant(record *Record) bool {
+	return record.State == InProgress && record.Owner == d.call.Owner && d.at.Time < record.Lease && d.withinWindow(record, 0)
 }
 
-// nextRecord returns a copy of r, or a new record if r is nil, updated with the fields of the call.
-func (x *call) nextRecord(r *Record) *Record {
+// nextRecord returns a copy of the record, or a new record if the record is nil, updated with the fields of the call.
+func (d *decider) nextRecord(record *Record) *Record {
 	next := &Record{}
-	if r != nil {
-		*next = *r
+	if record != nil {
+		*next = *record
 	} else {
-		next.Key, next.Created = x.Key, x.at.Time
+		next.Key, next.Created = d.call.Key, d.at.Time
 	}
-	next.Fingerprint, next.Entity, next.Sequence = x.Fingerprint, x.Entity, x.Sequence
-	if x.Correlation != "" {
-		next.Correlation = x.Correlation
+	next.Fingerprint, next.Entity, next.Sequence = d.call.Fingerprint, d.call.Entity, d.call.Sequence
+	if d.call.Correlation != "" {
+		next.Correlation = d.call.Correlation
 	}
-	next.Since = x.at.Time
+	next.Since = d.at.Time
 	return next
 }
 
 // leaseDuration returns the requested lease duration, or the default if the call specifies none.
-func (x *call) leaseDuration() (uint64, *Problem) {
-	if x.Lease > x.lim.MaxLease {
-		return 0, invalid("lease_ms", x.lim.MaxLease)
+func (d *decider) leaseDuration() (uint64, *Problem) {
+	if d.call.Lease > d.limits.MaxLease {
+		return 0, invalid("lease_ms", d.limits.MaxLease)
 	}
-	if x.Lease == 0 {
-		return x.lim.Lease, nil
+	if d.call.Lease == 0 {
+		return d.limits.Lease, nil
 	}
-	return x.Lease, nil
+	return d.call.Lease, nil
 }
 
 // checkExternal checks that a lease for external work would end within the downstream idempotency
@@ -299,202 +301,202 @@ func (x *call) leaseDuration() (uint64, *Problem) {
 // lower bound on elapsed time, and the highest wall time seen so far can stall. The window starts
 // at the first grant that may have sent a request. The start is the wall time of that grant's own
 // log entry, because the highest wall time may come from a clock that was ahead.
-func (x *call) checkExternal(r, next *Record, lease uint64) (Decision, bool) {
+func (d *decider) checkExternal(record, next *Record, lease uint64) (Decision, bool) {
 	next.External = true
-	takeover := r != nil && r.External
-	if p := x.checkWindow(lease); p != nil && (!takeover || x.lim.TrackFailures) {
-		return reject(p), true
+	takeover := record != nil && record.External
+	if problem := d.checkWindow(lease); problem != nil && (!takeover || d.limits.TrackFailures) {
+		return reject(problem), true
 	}
 	if takeover {
-		next.MaybeSent = r.MaybeSent || r.State == InProgress
-		next.IdempotencyWindow = min(r.IdempotencyWindow, x.IdempotencyWindow)
-		if next.IdempotencyWindow == 0 || !x.withinWindow(next, lease) {
-			return x.markUncertain(r), true
+		next.MaybeSent = record.MaybeSent || record.State == InProgress
+		next.IdempotencyWindow = min(record.IdempotencyWindow, d.call.IdempotencyWindow)
+		if next.IdempotencyWindow == 0 || !d.withinWindow(next, lease) {
+			return d.markUncertain(record), true
 		}
 		return Decision{}, false
 	}
-	next.IdempotencyWindow, next.FirstTime, next.FirstWall = x.IdempotencyWindow, x.at.Time, x.at.EntryWall
-	if !x.withinWindow(next, lease) {
-		return reject(&Problem{ClockBehind, x.lim.MaxSkew, "wall clock of the leader"}), true
+	next.IdempotencyWindow, next.FirstTime, next.FirstWall = d.call.IdempotencyWindow, d.at.Time, d.at.EntryWall
+	if !d.withinWindow(next, lease) {
+		return reject(&Problem{ClockBehind, d.limits.MaxSkew, "wall clock of the leader"}), true
 	}
 	return Decision{}, false
 }
 
 // checkWindow rejects an idempotency window that is too short for any attempt.
-func (x *call) checkWindow(lease uint64) *Problem {
-	for _, minimum := range inboxlimits.WindowMinimums(lease, x.lim.MaxSkew) {
-		if x.IdempotencyWindow > 0 && x.IdempotencyWindow < minimum {
+func (d *decider) checkWindow(lease uint64) *Problem {
+	for _, minimum := range inboxlimits.WindowMinimums(lease, d.limits.MaxSkew) {
+		if d.call.IdempotencyWindow > 0 && d.call.IdempotencyWindow < minimum {
 			return &Problem{SpanTooShort, minimum, "span_ms"}
 		}
 	}
 	return nil
 }
 
-// withinWindow reports whether a lease that starts now would end within r's downstream idempotency
-// window. It returns true if r has no window.
-func (x *call) withinWindow(r *Record, lease uint64) bool {
-	return r.IdempotencyWindow == 0 || (x.at.Wall+lease+x.lim.MaxSkew <= r.FirstWall+r.IdempotencyWindow && x.at.Time+lease <= r.FirstTime+r.IdempotencyWindow)
+// withinWindow reports whether a lease that starts now would end within the record's downstream idempotency
+// window. It returns true if the record has no window.
+func (d *decider) withinWindow(record *Record, lease uint64) bool {
+	return record.IdempotencyWindow == 0 || (d.at.Wall+lease+d.limits.MaxSkew <= record.FirstWall+record.IdempotencyWindow && d.at.Time+lease <= record.FirstTime+record.IdempotencyWindow)
 }
 
 // markUncertain marks a message as uncertain, unless it is already in that state.
-func (x *call) markUncertain(r *Record) Decision {
-	if r.State == Uncertain {
-		return x.replay(r)
+func (d *decider) markUncertain(record *Record) Decision {
+	if record.State == Uncertain {
+		return d.replay(record)
 	}
-	next := *r
-	next.State, next.Since = Uncertain, x.at.Time
+	next := *record
+	next.State, next.Since = Uncertain, d.at.Time
 	return respond(responseFor(UncertainMessage, &next)).with(Change{record: &next})
 }
 
 // isSuperseded reports whether another message for the same entity was already applied with the
 // same or a higher sequence number.
-func (x *call) isSuperseded(r *Record) bool {
-	if r.Entity == "" {
+func (d *decider) isSuperseded(record *Record) bool {
+	if record.Entity == "" {
 		return false
 	}
-	last, ok := x.b.entities.Get(entityKey{r.ConsumerKey, r.Entity})
-	return ok && r.Sequence <= last.Sequence && r.Message != last.Message
+	last, ok := d.inbox.entities.Get(entityKey{record.ConsumerKey, record.Entity})
+	return ok && record.Sequence <= last.Sequence && record.Message != last.Message
 }
 
 // markStale records that a message was superseded. A message that may have had an external side
 // effect becomes uncertain instead.
-func (x *call) markStale(r, next *Record) Decision {
-	if r != nil && r.External {
-		return x.markUncertain(r)
+func (d *decider) markStale(record, next *Record) Decision {
+	if record != nil && record.External {
+		return d.markUncertain(record)
 	}
-	applied, _ := x.b.findEntity(next.ConsumerKey, next.Entity)
-	if x.SequenceUnset && applied.Sequence == 0 {
-		return x.declineUnsequenced(next)
+	applied, _ := d.inbox.findEntity(next.ConsumerKey, next.Entity)
+	if d.call.SequenceUnset && applied.Sequence == 0 {
+		return d.declineUnsequenced(next)
 	}
 	next.State = Stale
-	c := Change{record: next}
-	if p := x.admit(r, next, &c, 0); p != nil {
-		return reject(p)
+	change := Change{record: next}
+	if problem := d.admit(record, next, &change, 0); problem != nil {
+		return reject(problem)
 	}
-	a := responseFor(StaleMessage, next)
-	a.SameSequence = applied.Sequence == next.Sequence
-	return respond(a).with(c)
+	response := responseFor(StaleMessage, next)
+	response.SameSequence = applied.Sequence == next.Sequence
+	return respond(response).with(change)
 }
 
 // declineUnsequenced reports a message as stale without recording that; see [Call.SequenceUnset]. It
 // releases the caller's grant, if there is one.
-func (x *call) declineUnsequenced(next *Record) Decision {
-	d := respond(Response{Status: StaleMessage, SameSequence: true})
-	if x.Kind != Complete {
-		return d
+func (d *decider) declineUnsequenced(next *Record) Decision {
+	decision := respond(Response{Status: StaleMessage, SameSequence: true})
+	if d.call.Kind != Complete {
+		return decision
 	}
 	next.State, next.Owner, next.Alone = Released, [16]byte{}, false
-	return d.with(Change{record: next})
+	return decision.with(Change{record: next})
 }
 
-// advanceEntity adds an update to c that records r as the last applied message of its entity. It
+// advanceEntity adds an update to the change that records the record as the last applied message of its entity. It
 // does nothing if the entity already has a higher sequence number.
-func (x *call) advanceEntity(r *Record, c *Change) {
-	if r.Entity == "" {
+func (d *decider) advanceEntity(record *Record, change *Change) {
+	if record.Entity == "" {
 		return
 	}
-	if last, ok := x.b.entities.Get(entityKey{r.ConsumerKey, r.Entity}); ok && last.Sequence > r.Sequence {
+	if last, ok := d.inbox.entities.Get(entityKey{record.ConsumerKey, record.Entity}); ok && last.Sequence > record.Sequence {
 		return
 	}
-	c.entity = &Entity{r.ConsumerKey, r.Entity, r.Sequence, r.Message, x.at.Time}
+	change.entity = &Entity{record.ConsumerKey, record.Entity, record.Sequence, record.Message, d.at.Time}
 }
 
 // admit checks the quotas for a new message key or entity, and creates the consumer if necessary.
 // Existing records are exempt, so that a result is never lost because the inbox is full. A message
 // that takes a key closes the dead letters of the key's other bodies.
-func (x *call) admit(r, next *Record, c *Change, result int) *Problem {
-	if next.Entity != "" && (r == nil || r.Entity != next.Entity) {
-		if p := x.checkEntityQuota(); p != nil {
-			if _, known := x.b.entities.Get(entityKey{next.ConsumerKey, next.Entity}); !known {
-				return p
+func (d *decider) admit(record, next *Record, change *Change, result int) *Problem {
+	if next.Entity != "" && (record == nil || record.Entity != next.Entity) {
+		if problem := d.checkEntityQuota(); problem != nil {
+			if _, known := d.inbox.entities.Get(entityKey{next.ConsumerKey, next.Entity}); !known {
+				return problem
 			}
 		}
 	}
-	if r != nil {
+	if record != nil {
 		return nil
 	}
-	if p := x.checkRecordQuotas(); p != nil {
-		return p
+	if problem := d.checkRecordQuotas(); problem != nil {
+		return problem
 	}
-	if p := x.checkByteQuotas(next.size()+uint64(result), !next.State.finished()); p != nil {
-		return p
+	if problem := d.checkByteQuotas(next.size()+uint64(result), !next.State.finished()); problem != nil {
+		return problem
 	}
-	c.closed = x.closeSiblings(next.Fingerprint, (*DeadLetter).pending)
-	return x.ensureConsumer(c)
+	change.closed = d.closeSiblings(next.Fingerprint, (*DeadLetter).pending)
+	return d.ensureConsumer(change)
 }
 
 // ensureConsumer creates the consumer with the default retention periods if it does not exist. A
 // consumer in ScopeUser keeps those periods even if the defaults shrink. A consumer in ScopeHTTP
 // cannot be declared, so it is updated to match the current setting.
-func (x *call) ensureConsumer(c *Change) *Problem {
-	next := Consumer{ConsumerKey: x.ConsumerKey, RetentionPeriods: x.lim.defaultPeriods(x.Scope)}
+func (d *decider) ensureConsumer(change *Change) *Problem {
+	next := Consumer{ConsumerKey: d.call.ConsumerKey, RetentionPeriods: d.limits.defaultPeriods(d.call.Scope)}
 	switch {
-	case x.consumer != nil && (x.Scope != ScopeHTTP || *x.consumer == next):
+	case d.consumer != nil && (d.call.Scope != ScopeHTTP || *d.consumer == next):
 		return nil
-	case x.consumer == nil && uint64(x.b.consumers.Len()) >= x.lim.Consumers:
-		return &Problem{Full, x.lim.Consumers, "inbox_consumers"}
+	case d.consumer == nil && uint64(d.inbox.consumers.Len()) >= d.limits.Consumers:
+		return &Problem{Full, d.limits.Consumers, "inbox_consumers"}
 	}
-	c.consumer = new(next) // allocate only here; most calls return above
+	change.consumer = new(next) // allocate only here; most calls return above
 	return nil
 }
 
 // conflict dead-letters a message whose key belongs to a different message. An HTTP request is only
 // rejected, because its sender receives the error directly and would not look for a dead letter.
-func (x *call) conflict(r *Record) Decision {
-	if x.Scope == ScopeHTTP {
-		return respond(responseFor(Conflict, r))
+func (d *decider) conflict(record *Record) Decision {
+	if d.call.Scope == ScopeHTTP {
+		return respond(responseFor(Conflict, record))
 	}
-	next := DeadLetter{Key: x.Key, Fingerprint: x.Fingerprint, Reason: ReasonConflict, First: x.at.Time}
-	return x.writeDeadLetter(next, r, responseFor(Conflict, r), Change{})
+	next := DeadLetter{Key: d.call.Key, Fingerprint: d.call.Fingerprint, Reason: ReasonConflict, First: d.at.Time}
+	return d.writeDeadLetter(next, record, responseFor(Conflict, record), Change{})
 }
 
 // writeDeadLetter creates a dead letter, or counts another delivery of an existing one.
-func (x *call) writeDeadLetter(next DeadLetter, r *Record, a Response, c Change) Decision {
-	if x.b.pinning {
-		next.Entity = cmp.Or(x.Entity, r.entityOf(next.Fingerprint), next.Entity)
+func (d *decider) writeDeadLetter(next DeadLetter, record *Record, response Response, change Change) Decision {
+	if d.inbox.pinning {
+		next.Entity = cmp.Or(d.call.Entity, record.entityOf(next.Fingerprint), next.Entity)
 	}
-	old, ok := x.b.letters.Get(letterKey{next.Key, next.Fingerprint})
+	old, ok := d.inbox.letters.Get(letterKey{next.Key, next.Fingerprint})
 	if ok {
-		next = x.rejectedAgain(old, &next)
-	} else if p := x.admitLetter(&next, &c); p != nil {
-		return reject(p)
+		next = d.rejectedAgain(old, &next)
+	} else if problem := d.admitLetter(&next, &change); problem != nil {
+		return reject(problem)
 	}
 	if !ok || old.Retried || old.Reason != next.Reason {
-		next.Serial = x.newSerial()
+		next.Serial = d.newSerial()
 	}
-	next.Original, next.Last = r.Fingerprint, x.at.Time
+	next.Original, next.Last = record.Fingerprint, d.at.Time
 	next.Count++
-	if x.Correlation != "" {
-		next.Correlation = x.Correlation
+	if d.call.Correlation != "" {
+		next.Correlation = d.call.Correlation
 	}
-	if x.Reason != "" {
-		next.Text = x.Reason
+	if d.call.Reason != "" {
+		next.Text = d.call.Reason
 	}
-	x.keepPayload(&next)
-	a.WantsPayload = next.PayloadBytes == 0
-	c.letter = &next
-	return respond(a).with(c)
+	d.keepPayload(&next)
+	response.WantsPayload = next.PayloadBytes == 0
+	change.letter = &next
+	return respond(response).with(change)
 }
 
 // admitLetter checks the quotas for a new dead letter, unless it takes the place of another.
-func (x *call) admitLetter(d *DeadLetter, c *Change) *Problem {
-	if c.discard != nil {
+func (d *decider) admitLetter(letter *DeadLetter, change *Change) *Problem {
+	if change.discard != nil {
 		return nil
 	}
-	if p := x.checkLetterQuota(); p != nil {
-		return p
+	if problem := d.checkLetterQuota(); problem != nil {
+		return problem
 	}
-	return x.checkByteQuotas(d.size()+uint64(len(x.Payload)), true)
+	return d.checkByteQuotas(letter.size()+uint64(len(d.call.Payload)), true)
 }
 
 // rejectedAgain returns a copy of the dead letter for a message that is dead-lettered again. If the
 // reason has changed, the copy omits any earlier redrive, because that redrive does not resolve the
 // new rejection. A replaced message keeps its reason, although it now conflicts with its
 // correction. From feature level 4 so does a redriven one, which could otherwise be redriven twice.
-func (x *call) rejectedAgain(d, fresh *DeadLetter) DeadLetter {
-	next := *d
-	next.Entity = cmp.Or(fresh.Entity, d.Entity)
-	if d.ReplacedBy != "" || (x.lim.TrackLeases && d.Redrive != "" && fresh.Reason == ReasonConflict) {
+func (d *decider) rejectedAgain(letter, fresh *DeadLetter) DeadLetter {
+	next := *letter
+	next.Entity = cmp.Or(fresh.Entity, letter.Entity)
+	if letter.ReplacedBy != "" || (d.limits.TrackLeases && letter.Redrive != "" && fresh.Reason == ReasonConflict) {
 		return next
 	}
 	next.Retried, next.NeverSent = false, fresh.NeverSent
@@ -504,11 +506,11 @@ func (x *call) rejectedAgain(d, fresh *DeadLetter) DeadLetter {
 	return next
 }
 
-// keepPayload stores a prefix of the call's payload in d, up to the size limit, unless d already
+// keepPayload stores a prefix of the call's payload in the dead letter, up to the size limit, unless the dead letter already
 // has a payload.
-func (x *call) keepPayload(d *DeadLetter) {
-	if d.PayloadBytes == 0 && x.PayloadBytes > 0 {
-		kept := min(uint64(len(x.Payload)), x.lim.PayloadBytes)
-		d.Payload, d.PayloadBytes = clone(x.Payload[:kept]), x.PayloadBytes
+func (d *decider) keepPayload(letter *DeadLetter) {
+	if letter.PayloadBytes == 0 && d.call.PayloadBytes > 0 {
+		kept := min(uint64(len(d.call.Payload)), d.limits.PayloadBytes)
+		letter.Payload, letter.PayloadBytes = clone(d.call.Payload[:kept]), d.call.PayloadBytes
 	}
 }

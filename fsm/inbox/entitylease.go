@@ -25,34 +25,34 @@ func (r *Record) leasedBefore(o *Record) bool {
 //
 // Only a lease blocks. A released message may be queued in a worker behind the one that asks, so
 // waiting for it could deadlock.
-func (x *call) entityHolder(entity string, external bool) *Record {
-	if entity == "" || !x.lim.TrackLeases {
+func (d *decider) entityHolder(entity string, external bool) *Record {
+	if entity == "" || !d.limits.TrackLeases {
 		return nil
 	}
-	holder := x.unexpiredLease(entity, true)
+	holder := d.unexpiredLease(entity, true)
 	if holder == nil && external {
-		return x.unexpiredLease(entity, false)
+		return d.unexpiredLease(entity, false)
 	}
 	return holder
 }
 
-func (x *call) unexpiredLease(entity string, external bool) *Record {
-	if x.b.entityLeases.Len() == 0 {
+func (d *decider) unexpiredLease(entity string, external bool) *Record {
+	if d.inbox.entityLeases.Len() == 0 {
 		return nil
 	}
-	from := &Record{Key: Key{ConsumerKey: x.ConsumerKey}, Entity: entity, External: external, Lease: x.at.Time + 1}
-	r, ok := x.b.entityLeases.Ceiling(from)
-	if !ok || r.ConsumerKey != x.ConsumerKey || r.Entity != entity || r.External != external {
+	from := &Record{Key: Key{ConsumerKey: d.call.ConsumerKey}, Entity: entity, External: external, Lease: d.at.Time + 1}
+	record, ok := d.inbox.entityLeases.Ceiling(from)
+	if !ok || record.ConsumerKey != d.call.ConsumerKey || record.Entity != entity || record.External != external {
 		return nil
 	}
-	return r
+	return record
 }
 
-// lostEntity reports whether r's lease has expired and another message of its entity has started
+// lostEntity reports whether the record's lease has expired and another message of its entity has started
 // since. Renewing the lease would then let the two overlap, or run out of order.
-func (x *call) lostEntity(r *Record) bool {
-	if !x.lim.TrackLeases || x.at.Time < r.Lease {
+func (d *decider) lostEntity(record *Record) bool {
+	if !d.limits.TrackLeases || d.at.Time < record.Lease {
 		return false
 	}
-	return x.entityHolder(r.Entity, r.External) != nil || (r.External && x.isSuperseded(r))
+	return d.entityHolder(record.Entity, record.External) != nil || (record.External && d.isSuperseded(record))
 }

@@ -2,10 +2,10 @@ package inbox
 
 // heldRecord returns the message's record, and reports whether the message is unfinished and the
 // caller holds its current fencing token.
-func (x *call) heldRecord() (*Record, bool) {
-	r, ok := x.b.record(&x.Key)
-	open := ok && (r.State == InProgress || r.State == Uncertain)
-	return r, open && !r.grantReleased() && r.Fence == x.Fence
+func (d *decider) heldRecord() (*Record, bool) {
+	record, ok := d.inbox.record(&d.call.Key)
+	open := ok && (record.State == InProgress || record.State == Uncertain)
+	return record, open && !record.grantReleased() && record.Fence == d.call.Fence
 }
 
 // grantReleased reports whether the last grant was released and no new one has been issued.
@@ -15,93 +15,93 @@ func (r *Record) grantReleased() bool { return r.Owner == [16]byte{} }
 // current, the response reports the message's state instead of Fenced. This happens when the caller
 // already finished the message but lost the response, or tries to extend the lease of an uncertain
 // message.
-func (x *call) fenced(r *Record) Decision {
+func (d *decider) fenced(record *Record) Decision {
 	switch {
-	case r == nil:
+	case record == nil:
 		return respond(Response{Status: Fenced})
-	case r.Fence == x.Fence && (r.State.terminal() || (r.State == Uncertain && x.Kind == Extend)):
-		return x.replay(r)
+	case record.Fence == d.call.Fence && (record.State.terminal() || (record.State == Uncertain && d.call.Kind == Extend)):
+		return d.replay(record)
 	}
-	return respond(responseFor(Fenced, r))
+	return respond(responseFor(Fenced, record))
 }
 
-func (x *call) extend() Decision {
-	r, ok := x.heldRecord()
-	if !ok || r.State != InProgress {
-		return x.fenced(r)
+func (d *decider) extend() Decision {
+	record, ok := d.heldRecord()
+	if !ok || record.State != InProgress {
+		return d.fenced(record)
 	}
-	lease, p := x.leaseDuration()
-	if p != nil {
-		return reject(p)
+	lease, problem := d.leaseDuration()
+	if problem != nil {
+		return reject(problem)
 	}
-	_, stopped := x.b.Stopped(x.Key)
-	if stopped || (r.External && !x.withinWindow(r, lease)) || x.lostEntity(r) {
-		a := responseFor(NotExtended, r)
-		a.Until, a.Stopped = r.Lease, stopped
-		return respond(a)
+	_, stopped := d.inbox.Stopped(d.call.Key)
+	if stopped || (record.External && !d.withinWindow(record, lease)) || d.lostEntity(record) {
+		response := responseFor(NotExtended, record)
+		response.Until, response.Stopped = record.Lease, stopped
+		return respond(response)
 	}
-	next := *r
-	next.Lease = max(r.Lease, x.at.Time+lease)
+	next := *record
+	next.Lease = max(record.Lease, d.at.Time+lease)
 	return respond(granted(&next)).with(Change{record: &next})
 }
 
-func (x *call) complete() Decision {
-	r, ok := x.heldRecord()
+func (d *decider) complete() Decision {
+	record, ok := d.heldRecord()
 	if !ok {
-		return x.fenced(r)
+		return d.fenced(record)
 	}
-	next := *r
-	next.Since = x.at.Time
-	if x.isSuperseded(r) {
-		return x.markStale(r, &next)
+	next := *record
+	next.Since = d.at.Time
+	if d.isSuperseded(record) {
+		return d.markStale(record, &next)
 	}
 	next.State = Completed
-	c := Change{record: &next}
-	x.advanceEntity(&next, &c)
-	return Decision{Response: responseFor(Processed, &next), Run: true, Change: c, recordFailed: x.RecordFailed}
+	change := Change{record: &next}
+	d.advanceEntity(&next, &change)
+	return Decision{Response: responseFor(Processed, &next), Run: true, Change: change, recordFailed: d.call.RecordFailed}
 }
 
 // abandon evaluates Abandon and Release calls. NotSent applies only to the caller's own grant: if
 // an earlier grant may have sent a request, the idempotency window keeps running.
-func (x *call) abandon() Decision {
-	r, ok := x.heldRecord()
+func (d *decider) abandon() Decision {
+	record, ok := d.heldRecord()
 	if !ok {
-		if r != nil && r.Fence == x.Fence && r.grantReleased() && !r.State.terminal() {
-			return respond(responseFor(Abandoned, r))
+		if record != nil && record.Fence == d.call.Fence && record.grantReleased() && !record.State.terminal() {
+			return respond(responseFor(Abandoned, record))
 		}
-		return x.fenced(r)
+		return d.fenced(record)
 	}
-	next := *r
-	x.countFailure(&next)
-	if x.Kind == Release && r.State == InProgress && r.IdempotencyWindow > 0 {
+	next := *record
+	d.countFailure(&next)
+	if d.call.Kind == Release && record.State == InProgress && record.IdempotencyWindow > 0 {
 		next.MaybeSent = true
-	} else if r.External && (!x.NotSent || (r.MaybeSent && (x.GiveUp || r.State == Uncertain))) {
-		if r.State == Uncertain { // this call may be a retry, which must not count as another failure
-			return x.replay(r)
+	} else if record.External && (!d.call.NotSent || (record.MaybeSent && (d.call.GiveUp || record.State == Uncertain))) {
+		if record.State == Uncertain { // this call may be a retry, which must not count as another failure
+			return d.replay(record)
 		}
-		return x.markUncertain(&next)
+		return d.markUncertain(&next)
 	}
-	next.State, next.Since, next.Owner, next.Alone = Released, x.at.Time, [16]byte{}, false
+	next.State, next.Since, next.Owner, next.Alone = Released, d.at.Time, [16]byte{}, false
 	if !next.MaybeSent {
 		next.clearExternal()
 	}
-	if !x.GiveUp {
+	if !d.call.GiveUp {
 		return respond(responseFor(Abandoned, &next)).with(Change{record: &next})
 	}
 	next.State = Dead
-	return x.deadLetterRejected(&next, ReasonRejected, Change{record: &next})
+	return d.deadLetterRejected(&next, ReasonRejected, Change{record: &next})
 }
 
 // countFailure counts a failure and stores its reason, if the call has a reason. If the inbox is
 // full, it drops the reason, because rejecting the call would leave the grant unreleased.
-func (x *call) countFailure(r *Record) {
-	if !x.lim.TrackFailures || x.Reason == "" {
+func (d *decider) countFailure(record *Record) {
+	if !d.limits.TrackFailures || d.call.Reason == "" {
 		return
 	}
-	growth := len(x.Reason) - len(r.LastError)
-	r.Failures, r.LastError = r.Failures+1, x.Reason
-	if growth > 0 && x.checkByteQuotas(uint64(growth), true) != nil {
-		r.LastError = ""
+	growth := len(d.call.Reason) - len(record.LastError)
+	record.Failures, record.LastError = record.Failures+1, d.call.Reason
+	if growth > 0 && d.checkByteQuotas(uint64(growth), true) != nil {
+		record.LastError = ""
 	}
 }
 
@@ -111,8 +111,8 @@ func (r *Record) clearExternal() {
 }
 
 // deadLetterRejected writes the dead letter for a permanently rejected message.
-func (x *call) deadLetterRejected(r *Record, reason Reason, c Change) Decision {
-	d := DeadLetter{Key: r.Key, Fingerprint: r.Fingerprint, Reason: reason, First: x.at.Time, Correlation: r.Correlation}
-	d.NeverSent = reason == ReasonResolved && !r.External
-	return x.writeDeadLetter(d, r, responseFor(DeadMessage, r), c)
+func (d *decider) deadLetterRejected(record *Record, reason Reason, change Change) Decision {
+	letter := DeadLetter{Key: record.Key, Fingerprint: record.Fingerprint, Reason: reason, First: d.at.Time, Correlation: record.Correlation}
+	letter.NeverSent = reason == ReasonResolved && !record.External
+	return d.writeDeadLetter(letter, record, responseFor(DeadMessage, record), change)
 }

@@ -67,15 +67,15 @@ type pauseChange struct {
 // pause evaluates Pause, Resume, PauseAll and ResumeAll calls. A consumer that is paused or resumed
 // individually needs a consumer record, so that it appears in listings and counts against the
 // consumer quota.
-func (x *call) pause() Decision {
-	paused := x.Kind == Pause || x.Kind == PauseAll
-	c := Change{pause: &pauseChange{pauseMark(x.Name), paused}}
-	if x.Kind.namesConsumer() && paused != x.b.AllPaused() {
-		if p := x.ensureConsumer(&c); p != nil {
-			return reject(p)
+func (d *decider) pause() Decision {
+	paused := d.call.Kind == Pause || d.call.Kind == PauseAll
+	change := Change{pause: &pauseChange{pauseMark(d.call.Name), paused}}
+	if d.call.Kind.namesConsumer() && paused != d.inbox.AllPaused() {
+		if problem := d.ensureConsumer(&change); problem != nil {
+			return reject(problem)
 		}
 	}
-	return respond(Response{Status: Changed}).with(c)
+	return respond(Response{Status: Changed}).with(change)
 }
 
 func (b *Inbox) changePause(c pauseChange) {

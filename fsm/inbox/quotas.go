@@ -22,59 +22,59 @@ func exceeded(q quota) *Problem {
 }
 
 // checkRecordQuotas rejects a new record that would exceed a record quota.
-func (x *call) checkRecordQuotas() *Problem {
+func (d *decider) checkRecordQuotas() *Problem {
 	switch {
-	case x.b.recordCount() >= x.lim.Records:
-		return &Problem{Full, x.lim.Records, "inbox_records"}
-	case x.Scope == ScopeHTTP:
-		return exceeded(quota{"http_key_records", x.b.scopes[ScopeHTTP].Records + 1, x.lim.HTTPRecords})
-	case x.lim.ConsumerRecords == 0:
+	case d.inbox.recordCount() >= d.limits.Records:
+		return &Problem{Full, d.limits.Records, "inbox_records"}
+	case d.call.Scope == ScopeHTTP:
+		return exceeded(quota{"http_key_records", d.inbox.scopes[ScopeHTTP].Records + 1, d.limits.HTTPRecords})
+	case d.limits.ConsumerRecords == 0:
 		return nil
 	}
-	return exceeded(quota{"inbox_consumer_records", x.b.ConsumerUsage(x.ConsumerKey).Records + 1, x.lim.ConsumerRecords})
+	return exceeded(quota{"inbox_consumer_records", d.inbox.ConsumerUsage(d.call.ConsumerKey).Records + 1, d.limits.ConsumerRecords})
 }
 
 // checkByteQuotas rejects a call that would grow the inbox beyond a byte quota. The resident
 // argument is true if the added bytes cannot be archived.
-func (x *call) checkByteQuotas(growth uint64, resident bool) *Problem {
-	if x.b.bytes+growth > x.lim.Bytes {
-		return &Problem{Full, x.lim.Bytes, "inbox_bytes"}
+func (d *decider) checkByteQuotas(growth uint64, resident bool) *Problem {
+	if d.inbox.bytes+growth > d.limits.Bytes {
+		return &Problem{Full, d.limits.Bytes, "inbox_bytes"}
 	}
 	var own quota
-	if x.Scope == ScopeHTTP {
-		own = quota{"http_key_bytes", x.b.scopes[ScopeHTTP].Bytes + growth, x.lim.HTTPBytes}
-	} else if x.lim.ConsumerBytes > 0 {
-		own = quota{"inbox_consumer_bytes", x.b.ConsumerUsage(x.ConsumerKey).Bytes + growth, x.lim.ConsumerBytes}
+	if d.call.Scope == ScopeHTTP {
+		own = quota{"http_key_bytes", d.inbox.scopes[ScopeHTTP].Bytes + growth, d.limits.HTTPBytes}
+	} else if d.limits.ConsumerBytes > 0 {
+		own = quota{"inbox_consumer_bytes", d.inbox.ConsumerUsage(d.call.ConsumerKey).Bytes + growth, d.limits.ConsumerBytes}
 	}
-	if p := exceeded(own); p != nil || !resident || x.lim.MemoryBytes == 0 {
-		return p
+	if problem := exceeded(own); problem != nil || !resident || d.limits.MemoryBytes == 0 {
+		return problem
 	}
-	memory := quota{"inbox_memory_bytes", x.b.MemoryBytes() + growth, x.lim.MemoryBytes}
-	return x.checkShared(memory, func(u Usage) uint64 { return u.MemoryBytes + growth })
+	memory := quota{"inbox_memory_bytes", d.inbox.MemoryBytes() + growth, d.limits.MemoryBytes}
+	return d.checkShared(memory, func(u Usage) uint64 { return u.MemoryBytes + growth })
 }
 
 // checkLetterQuota rejects a new dead letter that would exceed the quota for their number.
-func (x *call) checkLetterQuota() *Problem {
-	letters := quota{"inbox_dead_letters", uint64(x.b.letters.Len()) + 1, x.lim.Letters}
-	return x.checkShared(letters, func(u Usage) uint64 { return u.Letters + 1 })
+func (d *decider) checkLetterQuota() *Problem {
+	letters := quota{"inbox_dead_letters", uint64(d.inbox.letters.Len()) + 1, d.limits.Letters}
+	return d.checkShared(letters, func(u Usage) uint64 { return u.Letters + 1 })
 }
 
 // checkEntityQuota rejects a new entity that would exceed the quota for their number.
-func (x *call) checkEntityQuota() *Problem {
-	entities := quota{"inbox_entities", uint64(x.b.entities.Len()) + 1, x.lim.Entities}
-	return x.checkShared(entities, func(u Usage) uint64 { return u.Entities + 1 })
+func (d *decider) checkEntityQuota() *Problem {
+	entities := quota{"inbox_entities", uint64(d.inbox.entities.Len()) + 1, d.limits.Entities}
+	return d.checkShared(entities, func(u Usage) uint64 { return u.Entities + 1 })
 }
 
 // checkShared checks a quota that has no per-consumer setting. The own function returns the
 // consumer's part of q.used.
-func (x *call) checkShared(q quota, own func(Usage) uint64) *Problem {
+func (d *decider) checkShared(q quota, own func(Usage) uint64) *Problem {
 	if q.used > q.limit {
 		return &Problem{Full, q.limit, q.name}
 	}
-	if !x.lim.Shares {
+	if !d.limits.Shares {
 		return nil
 	}
-	used := own(x.b.ConsumerUsage(x.ConsumerKey))
+	used := own(d.inbox.ConsumerUsage(d.call.ConsumerKey))
 	available := q.limit - (q.used - used)
 	if share := inboxlimits.Share(available); used > share {
 		return &Problem{Full, share, DetailShareOf + q.name}

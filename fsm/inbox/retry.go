@@ -3,39 +3,39 @@ package inbox
 // retry readmits a rejected message. It relies on the dead letter to prove that the message never
 // took effect under any key. The message's record cannot prove that, because the record does not
 // show redrives and may have expired.
-func (x *call) retry() Decision {
-	d, p := x.deadLetter()
-	if p != nil {
-		return reject(p)
+func (d *decider) retry() Decision {
+	letter, problem := d.deadLetter()
+	if problem != nil {
+		return reject(problem)
 	}
-	r, exists := x.b.record(&x.Key)
+	record, exists := d.inbox.record(&d.call.Key)
 	switch {
-	case d.ReplacedBy != "" && d.ReplacedBy == x.NewFingerprint:
+	case letter.ReplacedBy != "" && letter.ReplacedBy == d.call.NewFingerprint:
 		return respond(Response{Status: Changed})
-	case d.ReplacedBy != "":
+	case letter.ReplacedBy != "":
 		return reject(&Problem{KeyTaken, 0, DetailReplaced})
-	case d.Redrive != "":
+	case letter.Redrive != "":
 		return reject(&Problem{KeyTaken, 0, DetailRedriven})
-	case d.Reason != ReasonConflict && !d.unclaimed() && (!d.Retried || x.Kind == RetryCorrected) && x.siblingRedriven():
+	case letter.Reason != ReasonConflict && !letter.unclaimed() && (!letter.Retried || d.call.Kind == RetryCorrected) && d.siblingRedriven():
 		return reject(&Problem{KeyTaken, 0, DetailSiblingRedriven})
-	case !d.retryable():
+	case !letter.retryable():
 		return reject(&Problem{NotResolvable, 0, DetailNotRejected})
-	case d.unclaimed() && x.Kind == RetryCorrected:
+	case letter.unclaimed() && d.call.Kind == RetryCorrected:
 		return reject(&Problem{NotResolvable, 0, DetailNotDelivered})
-	case d.unclaimed():
-		return x.withdrawRejection(r)
-	case exists && r.Fingerprint != d.Fingerprint:
+	case letter.unclaimed():
+		return d.withdrawRejection(record)
+	case exists && record.Fingerprint != letter.Fingerprint:
 		return reject(&Problem{KeyTaken, 0, DetailKeyReused})
-	case x.Kind == RetryCorrected:
-		return x.replace(r, *d)
-	case exists && d.Retried:
-		return respond(responseFor(Changed, r))
-	case exists && r.State != Dead:
+	case d.call.Kind == RetryCorrected:
+		return d.replace(record, *letter)
+	case exists && letter.Retried:
+		return respond(responseFor(Changed, record))
+	case exists && record.State != Dead:
 		return reject(&Problem{NotResolvable, 0, DetailNotRejected})
 	}
-	next := *d
+	next := *letter
 	next.Retried = true
-	return x.readmit(r, d.Fingerprint, Change{letter: &next})
+	return d.readmit(record, letter.Fingerprint, Change{letter: &next})
 }
 
 // retryable reports whether the message was rejected without having had an effect.
@@ -43,50 +43,50 @@ func (d *DeadLetter) retryable() bool { return d.Reason == ReasonRejected || d.N
 
 // withdrawRejection undoes the rejection of a message that was never delivered. Its fingerprint is
 // unknown, so no record can reserve the key for it.
-func (x *call) withdrawRejection(r *Record) Decision {
-	c := Change{discard: &letterKey{Key: x.Key}}
-	if r != nil && r.State == Dead && r.AnyFingerprint {
-		c.deleteRecord = r
+func (d *decider) withdrawRejection(record *Record) Decision {
+	change := Change{discard: &letterKey{Key: d.call.Key}}
+	if record != nil && record.State == Dead && record.AnyFingerprint {
+		change.deleteRecord = record
 	}
-	return respond(Response{Status: Changed}).with(c)
+	return respond(Response{Status: Changed}).with(change)
 }
 
-// replace admits a corrected body in place of the rejected message d. Both are the same business
-// event, so the same change closes every other way in which either could take effect: d is marked
+// replace admits a corrected body in place of the rejected message. Both are the same business
+// event, so the same change closes every other way in which either could take effect: the dead letter is marked
 // as replaced, and a dead letter that the corrected body got for its key conflict as retried.
-func (x *call) replace(r *Record, d DeadLetter) Decision {
-	if r != nil && r.State != Dead && (r.State != Released || r.External) {
+func (d *decider) replace(record *Record, letter DeadLetter) Decision {
+	if record != nil && record.State != Dead && (record.State != Released || record.External) {
 		return reject(&Problem{KeyTaken, 0, DetailRetried})
 	}
-	d.ReplacedBy, d.Retried = x.NewFingerprint, false
-	c := Change{letter: &d}
-	if conflict, ok := x.b.letters.Get(letterKey{x.Key, x.NewFingerprint}); ok {
+	letter.ReplacedBy, letter.Retried = d.call.NewFingerprint, false
+	change := Change{letter: &letter}
+	if conflict, ok := d.inbox.letters.Get(letterKey{d.call.Key, d.call.NewFingerprint}); ok {
 		if conflict.Redrive != "" || conflict.Reason != ReasonConflict {
 			return reject(&Problem{KeyTaken, 0, DetailCorrectionUsed})
 		}
 		next := *conflict
-		next.Retried, c.conflict = true, &next
+		next.Retried, change.conflict = true, &next
 	}
-	return x.readmit(r, x.NewFingerprint, c)
+	return d.readmit(record, d.call.NewFingerprint, change)
 }
 
 // readmit replaces a dead or expired record with a record in state Released, which reserves the
-// message key for the given fingerprint. The change c holds the updated dead letters.
-func (x *call) readmit(r *Record, fingerprint string, c Change) Decision {
-	next := &Record{Key: x.Key, State: Released, Fingerprint: fingerprint, Correlation: c.letter.Correlation,
-		Fence: x.b.fence + 1, Created: x.at.Time, Since: x.at.Time}
-	if r != nil {
-		next.Attempts, next.Entity, next.Sequence = r.Attempts, r.Entity, r.Sequence
+// message key for the given fingerprint. The change holds the updated dead letters.
+func (d *decider) readmit(record *Record, fingerprint string, change Change) Decision {
+	next := &Record{Key: d.call.Key, State: Released, Fingerprint: fingerprint, Correlation: change.letter.Correlation,
+		Fence: d.inbox.fence + 1, Created: d.at.Time, Since: d.at.Time}
+	if record != nil {
+		next.Attempts, next.Entity, next.Sequence = record.Attempts, record.Entity, record.Sequence
 	}
-	c.record, c.fence = next, next.Fence
-	c.letter.Serial = x.newSerial()
-	if c.conflict != nil {
-		c.conflict.Serial = c.letter.Serial
+	change.record, change.fence = next, next.Fence
+	change.letter.Serial = d.newSerial()
+	if change.conflict != nil {
+		change.conflict.Serial = change.letter.Serial
 	}
-	if p := x.admit(r, next, &c, 0); p != nil {
-		return reject(p)
+	if problem := d.admit(record, next, &change, 0); problem != nil {
+		return reject(problem)
 	}
-	return respond(responseFor(Changed, next)).with(c)
+	return respond(responseFor(Changed, next)).with(change)
 }
 
 // finishRetry deletes the dead letter of a retried message that has completed. If the message

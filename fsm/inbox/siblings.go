@@ -16,17 +16,17 @@ func (d *DeadLetter) open() bool { return d.retryable() && d.Waiting() }
 func (d *DeadLetter) Waiting() bool { return !d.Retried && d.Redrive == "" && d.ReplacedBy == "" }
 
 // keyLetters returns the dead letters of the call's key that match, or none below feature level 4.
-func (x *call) keyLetters(match func(*DeadLetter) bool) []*DeadLetter {
-	if !x.lim.TrackLeases || x.b.letters.Len() == 0 {
+func (d *decider) keyLetters(match func(*DeadLetter) bool) []*DeadLetter {
+	if !d.limits.TrackLeases || d.inbox.letters.Len() == 0 {
 		return nil
 	}
 	var found []*DeadLetter
-	key := x.Key // Capturing x would move every call to the heap.
-	x.b.letters.Ascend(letterKey{Key: key}, func(d *DeadLetter) bool {
-		if d.Key == key && match(d) {
-			found = append(found, d)
+	key := d.call.Key // Capturing d would move every call to the heap.
+	d.inbox.letters.Ascend(letterKey{Key: key}, func(letter *DeadLetter) bool {
+		if letter.Key == key && match(letter) {
+			found = append(found, letter)
 		}
-		return d.Key == key
+		return letter.Key == key
 	})
 	return found
 }
@@ -37,14 +37,14 @@ func (d *DeadLetter) pending() bool { return d.Retried || d.open() }
 // closeSiblings returns closed copies of the key's dead letters that match, other than the one with
 // the given fingerprint. An unclaimed dead letter stands for no particular body, and stays as it
 // is.
-func (x *call) closeSiblings(fingerprint string, match func(*DeadLetter) bool) *[]*DeadLetter {
+func (d *decider) closeSiblings(fingerprint string, match func(*DeadLetter) bool) *[]*DeadLetter {
 	var closed []*DeadLetter
-	for _, d := range x.keyLetters(match) {
-		if d.Fingerprint == fingerprint || d.unclaimed() {
+	for _, letter := range d.keyLetters(match) {
+		if letter.Fingerprint == fingerprint || letter.unclaimed() {
 			continue
 		}
-		next := *d
-		next.Retried, next.NeverSent, next.Serial = false, false, x.newSerial()
+		next := *letter
+		next.Retried, next.NeverSent, next.Serial = false, false, d.newSerial()
 		if next.Reason == ReasonRejected {
 			next.Reason = ReasonResolved
 		}
@@ -58,25 +58,25 @@ func (x *call) closeSiblings(fingerprint string, match func(*DeadLetter) bool) *
 
 // siblingRedriven reports whether the key has a redriven dead letter. That matters if the redrive
 // closed nothing, because it came before feature level 4 or before the rejection.
-func (x *call) siblingRedriven() bool {
-	return len(x.keyLetters(func(d *DeadLetter) bool { return d.Redrive != "" })) > 0
+func (d *decider) siblingRedriven() bool {
+	return len(d.keyLetters(func(letter *DeadLetter) bool { return letter.Redrive != "" })) > 0
 }
 
 // pendingLetter returns the dead letter that a verdict on the call's key is about, or nil.
-func (x *call) pendingLetter() *DeadLetter {
-	found := x.keyLetters((*DeadLetter).pending)
+func (d *decider) pendingLetter() *DeadLetter {
+	found := d.keyLetters((*DeadLetter).pending)
 	if len(found) == 0 {
 		return nil
 	}
-	return found[max(0, slices.IndexFunc(found, func(d *DeadLetter) bool { return d.Retried }))]
+	return found[max(0, slices.IndexFunc(found, func(letter *DeadLetter) bool { return letter.Retried }))]
 }
 
-// settleLetters adds to c what the verdict "applied" on r means for the key's dead letters: the
+// settleLetters adds to the change what the verdict "applied" on the record means for the key's dead letters: the
 // message's own is deleted, as after a retry, and the others are closed.
-func (x *call) settleLetters(r *Record, c *Change) {
-	own := r.Fingerprint
-	if d := x.pendingLetter(); d != nil && !d.Retried && (r.AnyFingerprint || d.Fingerprint == own) {
-		own, c.discard = d.Fingerprint, &letterKey{d.Key, d.Fingerprint}
+func (d *decider) settleLetters(record *Record, change *Change) {
+	own := record.Fingerprint
+	if letter := d.pendingLetter(); letter != nil && !letter.Retried && (record.AnyFingerprint || letter.Fingerprint == own) {
+		own, change.discard = letter.Fingerprint, &letterKey{letter.Key, letter.Fingerprint}
 	}
-	c.closed = x.closeSiblings(own, (*DeadLetter).pending)
+	change.closed = d.closeSiblings(own, (*DeadLetter).pending)
 }

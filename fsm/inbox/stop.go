@@ -54,111 +54,111 @@ func (b *Inbox) Stops(c ConsumerKey, after string, f func(*StopRecord) bool) {
 
 // stop evaluates a Stop call. It leaves the lease as it is: the holder relies on the lease until it
 // ends, so a shorter one would let an operator resolve a message that is still being sent.
-func (x *call) stop() Decision {
-	if r, ok := x.b.record(&x.Key); ok && r.State.finished() {
+func (d *decider) stop() Decision {
+	if record, ok := d.inbox.record(&d.call.Key); ok && record.State.finished() {
 		return reject(&Problem{NotResolvable, 0, DetailFinished})
 	}
-	if _, stopped := x.b.Stopped(x.Key); stopped {
+	if _, stopped := d.inbox.Stopped(d.call.Key); stopped {
 		return respond(Response{Status: Changed})
 	}
-	if x.b.stops.Len() >= MaxStops {
+	if d.inbox.stops.Len() >= MaxStops {
 		return reject(&Problem{Full, MaxStops, DetailStops})
 	}
-	c := Change{fence: x.b.fence + 1}
-	c.stop = &StopRecord{Key: x.Key, Reason: x.Reason, Since: x.at.Time, Serial: c.fence}
-	if p := x.ensureConsumer(&c); p != nil {
-		return reject(p)
+	change := Change{fence: d.inbox.fence + 1}
+	change.stop = &StopRecord{Key: d.call.Key, Reason: d.call.Reason, Since: d.at.Time, Serial: change.fence}
+	if problem := d.ensureConsumer(&change); problem != nil {
+		return reject(problem)
 	}
-	return respond(Response{Status: Changed}).with(c)
+	return respond(Response{Status: Changed}).with(change)
 }
 
-func (x *call) unstop() Decision {
-	s, _ := x.b.Stopped(x.Key)
-	return respond(Response{Status: Changed}).with(Change{unstop: s})
+func (d *decider) unstop() Decision {
+	stop, _ := d.inbox.Stopped(d.call.Key)
+	return respond(Response{Status: Changed}).with(Change{unstop: stop})
 }
 
 // decideStopped makes a delivery of a stopped message wait, whatever its fingerprint. A dead
 // message does not wait, because it cannot run until it is retried.
-func (x *call) decideStopped(r *Record) (Decision, bool) {
-	if _, stopped := x.b.Stopped(x.Key); !stopped || (r != nil && r.State.terminal()) {
+func (d *decider) decideStopped(record *Record) (Decision, bool) {
+	if _, stopped := d.inbox.Stopped(d.call.Key); !stopped || (record != nil && record.State.terminal()) {
 		return Decision{}, false
 	}
-	a := waitResponse(r, x.at.Time+stopPollDelay)
-	a.Stopped = true
-	return respond(a), true
+	response := waitResponse(record, d.at.Time+stopPollDelay)
+	response.Stopped = true
+	return respond(response), true
 }
 
 // resolveUnrecorded applies a verdict to a stopped message that has no record. The operator names
 // no fingerprint, so the verdict covers any, unless a dead letter shows which one is retried or
 // is to be rejected permanently.
-func (x *call) resolveUnrecorded(s *StopRecord) Decision {
-	if x.Verdict == WasNotApplied {
-		return x.unstop()
+func (d *decider) resolveUnrecorded(stop *StopRecord) Decision {
+	if d.call.Verdict == WasNotApplied {
+		return d.unstop()
 	}
-	r := &Record{Key: x.Key, Created: x.at.Time, AnyFingerprint: true}
-	if d := x.pendingLetter(); d != nil && (d.Retried || (x.Verdict == GivenUp && !d.unclaimed())) {
-		r.Fingerprint, r.AnyFingerprint = d.Fingerprint, false
+	record := &Record{Key: d.call.Key, Created: d.at.Time, AnyFingerprint: true}
+	if letter := d.pendingLetter(); letter != nil && (letter.Retried || (d.call.Verdict == GivenUp && !letter.unclaimed())) {
+		record.Fingerprint, record.AnyFingerprint = letter.Fingerprint, false
 	}
-	return x.applyVerdict(r, s)
+	return d.applyVerdict(record, stop)
 }
 
 // resolveDead applies a verdict to a stopped message that is already dead, for example because its
 // holder gave up. Only a retry readmits it, and a dead letter that cannot be retried must stay so.
 // In those cases the verdict only ends the stop.
-func (x *call) resolveDead(r *Record, s *StopRecord) Decision {
-	d, ok := x.b.letters.Get(letterKey{x.Key, r.Fingerprint})
-	if x.Verdict == WasApplied || (x.Verdict == GivenUp && ok && d.open()) {
-		return x.applyVerdict(r, s)
+func (d *decider) resolveDead(record *Record, stop *StopRecord) Decision {
+	letter, ok := d.inbox.letters.Get(letterKey{d.call.Key, record.Fingerprint})
+	if d.call.Verdict == WasApplied || (d.call.Verdict == GivenUp && ok && letter.open()) {
+		return d.applyVerdict(record, stop)
 	}
-	return x.unstop()
+	return d.unstop()
 }
 
 // unclaimedLetter returns the dead letter for a message that is rejected before its first delivery.
 // It returns nil if that would replace another dead letter.
-func (x *call) unclaimedLetter() *DeadLetter {
-	if _, taken := x.b.letters.Get(letterKey{Key: x.Key}); taken {
+func (d *decider) unclaimedLetter() *DeadLetter {
+	if _, taken := d.inbox.letters.Get(letterKey{Key: d.call.Key}); taken {
 		return nil
 	}
-	return &DeadLetter{Key: x.Key, Reason: ReasonResolved, Text: x.Reason, First: x.at.Time, Last: x.at.Time,
-		NeverSent: true, Serial: x.newSerial()}
+	return &DeadLetter{Key: d.call.Key, Reason: ReasonResolved, Text: d.call.Reason, First: d.at.Time, Last: d.at.Time,
+		NeverSent: true, Serial: d.newSerial()}
 }
 
 // unclaimed reports whether the dead letter still waits for the first delivery of its message.
 func (d *DeadLetter) unclaimed() bool { return d.Count == 0 }
 
 // decideResolvedUnseen responds to a delivery of a message that was resolved without a record.
-func (x *call) decideResolvedUnseen(r *Record) Decision {
-	if r.State == Dead {
-		if d, ok := x.claimLetter(r); ok {
-			return d
+func (d *decider) decideResolvedUnseen(record *Record) Decision {
+	if record.State == Dead {
+		if decision, ok := d.claimLetter(record); ok {
+			return decision
 		}
 	}
-	return x.replay(r)
+	return d.replay(record)
 }
 
 // claimLetter gives the delivery's fingerprint and payload to an unclaimed dead letter, and to the
-// dead record r unless that has expired. From then on, they behave like any other.
-func (x *call) claimLetter(r *Record) (Decision, bool) {
-	d, ok := x.b.letters.Get(letterKey{Key: x.Key})
-	if !ok || !d.unclaimed() {
+// dead record the record unless that has expired. From then on, they behave like any other.
+func (d *decider) claimLetter(record *Record) (Decision, bool) {
+	letter, ok := d.inbox.letters.Get(letterKey{Key: d.call.Key})
+	if !ok || !letter.unclaimed() {
 		return Decision{}, false
 	}
-	var c Change
-	if x.Fingerprint != "" {
-		if _, hasOwn := x.b.letters.Get(letterKey{x.Key, x.Fingerprint}); hasOwn {
+	var change Change
+	if d.call.Fingerprint != "" {
+		if _, hasOwn := d.inbox.letters.Get(letterKey{d.call.Key, d.call.Fingerprint}); hasOwn {
 			return Decision{}, false
 		}
-		c.discard = &letterKey{Key: x.Key}
+		change.discard = &letterKey{Key: d.call.Key}
 	}
 	claimed := &Record{}
-	if r != nil {
-		*claimed = *r
-		c.record = claimed
+	if record != nil {
+		*claimed = *record
+		change.record = claimed
 	}
-	claimed.Fingerprint, claimed.AnyFingerprint = x.Fingerprint, false
-	next := *d
-	next.Fingerprint = x.Fingerprint
-	return x.writeDeadLetter(next, claimed, responseFor(DeadMessage, claimed), c), true
+	claimed.Fingerprint, claimed.AnyFingerprint = d.call.Fingerprint, false
+	next := *letter
+	next.Fingerprint = d.call.Fingerprint
+	return d.writeDeadLetter(next, claimed, responseFor(DeadMessage, claimed), change), true
 }
 
 func (b *Inbox) addStop(s *StopRecord) {

@@ -39,32 +39,32 @@ func versionOf(kind byte, fields []byte) string {
 }
 
 // checkVersion rejects a conditional call whose target is gone or has changed.
-func (x *call) checkVersion() *Problem {
+func (d *decider) checkVersion() *Problem {
 	var version string
-	if x.Kind.allowedFields()&hasFingerprint != 0 {
-		d, p := x.deadLetter()
-		if p != nil || (x.Kind == Redrive && d.Redrive == x.RedriveKey) { // a repeated redrive gets the payload again
-			return p
+	if d.call.Kind.allowedFields()&hasFingerprint != 0 {
+		letter, problem := d.deadLetter()
+		if problem != nil || (d.call.Kind == Redrive && letter.Redrive == d.call.RedriveKey) { // a repeated redrive gets the payload again
+			return problem
 		}
-		version = d.Version()
+		version = letter.Version()
 	} else {
-		r, _ := x.b.record(&x.Key)
-		s, _ := x.b.Stopped(x.Key)
-		if r == nil && s == nil {
+		record, _ := d.inbox.record(&d.call.Key)
+		stop, _ := d.inbox.Stopped(d.call.Key)
+		if record == nil && stop == nil {
 			return &Problem{NotFound, 0, "message_key"}
 		}
-		version = MessageVersion(r, s)
+		version = MessageVersion(record, stop)
 	}
-	if version != x.IfVersion {
+	if version != d.call.IfVersion {
 		return &Problem{VersionChanged, 0, "if_version"}
 	}
 	return nil
 }
 
 // newSerial returns the serial number for a dead letter that the call creates or alters.
-func (x *call) newSerial() uint64 {
-	if !x.lim.TrackLeases {
+func (d *decider) newSerial() uint64 {
+	if !d.limits.TrackLeases {
 		return 0
 	}
-	return x.at.Index
+	return d.at.Index
 }

@@ -2,16 +2,16 @@ package inbox
 
 // resolve applies an operator's verdict to an uncertain or stopped message.
 func (d *decider) resolve() Decision {
-	record, ok := d.inbox.record(&d.call.Key)
-	stop, stopped := d.inbox.Stopped(d.call.Key)
+	record, exists := d.inbox.record(&d.call.Key)
+	stop, isStopped := d.inbox.Stopped(d.call.Key)
 	switch {
-	case !ok && stopped:
+	case !exists && isStopped:
 		return d.resolveUnrecorded(stop)
-	case !ok:
+	case !exists:
 		return reject(&Problem{NotFound, 0, "message_key"})
-	case record.State != Uncertain && !record.External && !stopped, record.State.finished(), record.State == Dead && !stopped:
+	case !record.acceptsVerdict(isStopped):
 		return reject(&Problem{NotResolvable, 0, "state"})
-	case d.at.Time < record.Lease: // the lease holder may still complete the message
+	case d.at.Time < record.Lease: // The lease holder may still complete the message.
 		return reject(&Problem{NotResolvable, record.Lease, "lease"})
 	case record.State == Dead:
 		return d.resolveDead(record, stop)
@@ -19,25 +19,42 @@ func (d *decider) resolve() Decision {
 	return d.applyVerdict(record, stop)
 }
 
-// applyVerdict resolves the record and ends its stop, which may be nil. It issues a new fencing token, so
-// that no earlier worker can complete the message.
+// acceptsVerdict reports whether the message's state lets an operator resolve it. Unless it is
+// stopped, that requires an external side effect to be in doubt.
+func (r *Record) acceptsVerdict(isStopped bool) bool {
+	if r.State.finished() {
+		return false
+	}
+	mayHaveEffect := r.State == Uncertain || r.External
+	return isStopped || (mayHaveEffect && r.State != Dead)
+}
+
+// applyVerdict resolves a message and ends its stop, which may be nil. It issues a new fencing token,
+// so that no earlier worker can complete the message.
 func (d *decider) applyVerdict(record *Record, stop *StopRecord) Decision {
 	if uint64(len(d.call.Result)) > d.limits.ResultBytes {
 		return reject(&Problem{ResultTooLarge, d.limits.ResultBytes, "result"})
 	}
 	next := *record
-	next.Since, next.Fence, next.Owner, next.Alone = d.at.Time, d.inbox.fence+1, [16]byte{}, false
+	next.Since = d.at.Time
+	next.Fence = d.nextFence()
+	next.releaseGrant()
 	change := Change{record: &next, fence: next.Fence, unstop: stop}
 	switch {
 	case d.call.Verdict == WasApplied:
-		next.State, next.Succeeded, next.Result = Completed, true, clone(d.call.Result)
+		next.State = Completed
+		next.Succeeded = true
+		next.Result = clone(d.call.Result)
 		d.advanceEntity(&next, &change)
 		d.settleLetters(record, &change)
 	case d.call.Verdict == WasNotApplied:
-		next.State, next.LostGrants, next.Crashes = Released, 0, 0
+		next.State = Released
+		next.LostGrants = 0
+		next.Crashes = 0
 		next.clearExternal()
-	case record.AnyFingerprint:
-		next.State, change.letter = Dead, d.unclaimedLetter()
+	case record.AnyFingerprint: // The verdict is GivenUp, for a message that was never delivered.
+		next.State = Dead
+		change.letter = d.unclaimedLetter()
 	default:
 		next.State = Dead
 		decision := d.deadLetterRejected(&next, ReasonResolved, change)
@@ -47,6 +64,7 @@ func (d *decider) applyVerdict(record *Record, stop *StopRecord) Decision {
 	return respond(responseFor(Changed, &next)).with(change)
 }
 
+// setConsumer declares a consumer's retention periods, or resets them to the defaults.
 func (d *decider) setConsumer() Decision {
 	old, known := d.consumer, d.consumer != nil
 	if !known && !d.call.Declared {
@@ -55,9 +73,10 @@ func (d *decider) setConsumer() Decision {
 	if !known && uint64(d.inbox.consumers.Len()) >= d.limits.Consumers {
 		return reject(&Problem{Full, d.limits.Consumers, "inbox_consumers"})
 	}
-	next := &Consumer{ConsumerKey: d.call.ConsumerKey, Declared: d.call.Declared, RetentionPeriods: d.limits.defaultPeriods(d.call.Scope)}
+	defaults := d.limits.defaultPeriods(d.call.Scope)
+	next := &Consumer{ConsumerKey: d.call.ConsumerKey, Declared: d.call.Declared, RetentionPeriods: defaults}
 	if d.call.Declared {
-		next.RetentionPeriods = d.call.Periods.withDefaults(d.limits.defaultPeriods(d.call.Scope).Retention)
+		next.RetentionPeriods = d.call.Periods.withDefaults(defaults.Retention)
 		if problem := next.RetentionPeriods.check(); problem != nil {
 			return reject(problem)
 		}
@@ -108,6 +127,7 @@ func (s *RetentionPeriods) check() *Problem {
 	return nil
 }
 
+// deadLetter returns the dead letter that the call names.
 func (d *decider) deadLetter() (*DeadLetter, *Problem) {
 	letter, ok := d.inbox.letters.Get(letterKey{d.call.Key, d.call.Fingerprint})
 	if !ok {
@@ -140,10 +160,14 @@ func (d *decider) redrive() Decision {
 		return reject(&Problem{KeyTaken, 0, "new_message_key"})
 	}
 	next := *letter
-	next.Redriven, next.Redrive, next.RedrivenAt = d.call.NewMessage, d.call.RedriveKey, d.at.Time
-	return respond(response).with(Change{letter: &next, closed: d.closeSiblings(letter.Fingerprint, (*DeadLetter).open)})
+	next.Redriven = d.call.NewMessage
+	next.Redrive = d.call.RedriveKey
+	next.RedrivenAt = d.at.Time
+	closed := d.closeSiblings(letter.Fingerprint, (*DeadLetter).open)
+	return respond(response).with(Change{letter: &next, closed: closed})
 }
 
+// discard deletes a dead letter.
 func (d *decider) discard() Decision {
 	letter, problem := d.deadLetter()
 	if problem != nil {
@@ -156,6 +180,7 @@ func (d *decider) discard() Decision {
 	return respond(Response{Status: Changed}).with(change)
 }
 
+// attach adds the call's payload to a dead letter that has none.
 func (d *decider) attach() Decision {
 	letter, problem := d.deadLetter()
 	if problem != nil {

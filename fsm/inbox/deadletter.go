@@ -12,32 +12,41 @@ func (d *decider) conflict(record *Record) Decision {
 	return d.writeDeadLetter(next, record, responseFor(Conflict, record), Change{})
 }
 
-// writeDeadLetter creates a dead letter, or counts another delivery of an existing one.
+// writeDeadLetter adds a dead letter to a change, or counts another delivery of an existing one. The
+// record is that of the message which holds the key.
 func (d *decider) writeDeadLetter(next DeadLetter, record *Record, response Response, change Change) Decision {
 	if d.inbox.pinning {
 		next.Entity = cmp.Or(d.call.Entity, record.entityOf(next.Fingerprint), next.Entity)
 	}
-	old, ok := d.inbox.letters.Get(letterKey{next.Key, next.Fingerprint})
-	if ok {
-		next = d.rejectedAgain(old, &next)
+	stored, exists := d.inbox.letters.Get(letterKey{next.Key, next.Fingerprint})
+	if exists {
+		next = d.rejectedAgain(stored, &next)
 	} else if problem := d.admitLetter(&next, &change); problem != nil {
 		return reject(problem)
 	}
-	if !ok || old.Retried || old.Reason != next.Reason {
+	// Another delivery alone keeps the serial number, so an operator's conditional call still applies.
+	isNewRejection := !exists || stored.Retried || stored.Reason != next.Reason
+	if isNewRejection {
 		next.Serial = d.newSerial()
 	}
-	next.Original, next.Last = record.Fingerprint, d.at.Time
-	next.Count++
-	if d.call.Correlation != "" {
-		next.Correlation = d.call.Correlation
-	}
-	if d.call.Reason != "" {
-		next.Text = d.call.Reason
-	}
-	d.keepPayload(&next)
+	next.Original = record.Fingerprint
+	d.recordDelivery(&next)
 	response.WantsPayload = next.PayloadBytes == 0
 	change.letter = &next
 	return respond(response).with(change)
+}
+
+// recordDelivery counts the call in a dead letter, and stores the details that the call carries.
+func (d *decider) recordDelivery(letter *DeadLetter) {
+	letter.Last = d.at.Time
+	letter.Count++
+	if d.call.Correlation != "" {
+		letter.Correlation = d.call.Correlation
+	}
+	if d.call.Reason != "" {
+		letter.Text = d.call.Reason
+	}
+	d.keepPayload(letter)
 }
 
 // admitLetter checks the quotas for a new dead letter, unless it takes the place of another.
@@ -48,31 +57,38 @@ func (d *decider) admitLetter(letter *DeadLetter, change *Change) *Problem {
 	if problem := d.checkLetterQuota(); problem != nil {
 		return problem
 	}
-	return d.checkByteQuotas(letter.size()+uint64(len(d.call.Payload)), true)
+	const staysInMemory = true // Dead letters are never archived.
+	return d.checkByteQuotas(letter.size()+uint64(len(d.call.Payload)), staysInMemory)
 }
 
 // rejectedAgain returns a copy of the dead letter for a message that is dead-lettered again. If the
 // reason has changed, the copy omits any earlier redrive, because that redrive does not resolve the
 // new rejection. A replaced message keeps its reason, although it now conflicts with its
 // correction. From feature level 4 so does a redriven one, which could otherwise be redriven twice.
-func (d *decider) rejectedAgain(letter, fresh *DeadLetter) DeadLetter {
-	next := *letter
-	next.Entity = cmp.Or(fresh.Entity, letter.Entity)
-	if letter.ReplacedBy != "" || (d.limits.TrackLeases && letter.Redrive != "" && fresh.Reason == ReasonConflict) {
+func (d *decider) rejectedAgain(stored, fresh *DeadLetter) DeadLetter {
+	next := *stored
+	next.Entity = cmp.Or(fresh.Entity, stored.Entity)
+	isReplaced := stored.ReplacedBy != ""
+	conflictsAfterRedrive := d.limits.TrackLeases && stored.Redrive != "" && fresh.Reason == ReasonConflict
+	if isReplaced || conflictsAfterRedrive {
 		return next
 	}
-	next.Retried, next.NeverSent = false, fresh.NeverSent
+	next.Retried = false
+	next.NeverSent = fresh.NeverSent
 	if next.Reason != fresh.Reason {
-		next.Reason, next.Redriven, next.Redrive, next.RedrivenAt = fresh.Reason, "", "", 0
+		next.Reason = fresh.Reason
+		next.Redriven = ""
+		next.Redrive = ""
+		next.RedrivenAt = 0
 	}
 	return next
 }
 
-// keepPayload stores a prefix of the call's payload in the dead letter, up to the size limit, unless the dead letter already
-// has a payload.
+// keepPayload stores a prefix of the call's payload in a dead letter that has no payload yet.
 func (d *decider) keepPayload(letter *DeadLetter) {
 	if letter.PayloadBytes == 0 && d.call.PayloadBytes > 0 {
 		kept := min(uint64(len(d.call.Payload)), d.limits.PayloadBytes)
-		letter.Payload, letter.PayloadBytes = clone(d.call.Payload[:kept]), d.call.PayloadBytes
+		letter.Payload = clone(d.call.Payload[:kept])
+		letter.PayloadBytes = d.call.PayloadBytes
 	}
 }

@@ -1,36 +1,54 @@
 package inbox
 
+// process decides a Process call. If the message may run, the decision asks the state machine to run
+// its transaction, and holds the record that is committed together with the transaction's effects.
 func (d *decider) process() Decision {
 	record, _ := d.inbox.record(&d.call.Key)
-	if decision, ok := d.decideExisting(record); ok {
+	if decision, isDecided := d.decideExisting(record); isDecided {
 		return decision
 	}
 	next := d.nextRecord(record)
 	if d.isSuperseded(next) {
 		return d.markStale(record, next)
 	}
-	if holder := d.entityHolder(d.call.Entity, false); holder != nil {
+	const external = false // A transaction has no external side effects.
+	if holder := d.entityHolder(d.call.Entity, external); holder != nil {
 		return respond(waitResponse(record, holder.Lease))
 	}
+
+	next.State = Completed
 	change := Change{record: next}
-	if record != nil { // invalidate the previous fencing token
-		change.fence = d.inbox.fence + 1
+	if record != nil { // A worker may still hold the token of an expired grant.
+		change.fence = d.nextFence()
 		next.Fence = change.fence
 	}
-	next.State = Completed
 	d.advanceEntity(next, &change)
 	if problem := d.admit(record, next, &change, len(d.call.Result)); problem != nil {
 		return reject(problem)
 	}
-	return Decision{Response: responseFor(Processed, next), Run: true, Change: change, recordFailed: d.call.RecordFailed}
+	return d.runTransaction(change)
 }
 
+// runTransaction returns the decision to run the call's transaction, and then to commit a change that
+// completes the message.
+func (d *decider) runTransaction(change Change) Decision {
+	return Decision{
+		Response:     responseFor(Processed, change.record),
+		Run:          true,
+		Change:       change,
+		recordFailed: d.call.RecordFailed,
+	}
+}
+
+// begin decides a Begin call. If the message may run, the caller gets a grant: a lease with a new
+// fencing token.
 func (d *decider) begin() Decision {
 	record, _ := d.inbox.record(&d.call.Key)
-	if record != nil && record.Fingerprint == d.call.Fingerprint && d.holdsGrant(record) {
+	isSameMessage := record != nil && record.Fingerprint == d.call.Fingerprint
+	if isSameMessage && d.holdsGrant(record) { // The call is a retry, so it gets the same grant.
 		return respond(granted(record))
 	}
-	if decision, ok := d.decideExisting(record); ok {
+	if decision, isDecided := d.decideExisting(record); isDecided {
 		return decision
 	}
 	next := d.nextRecord(record)
@@ -45,10 +63,11 @@ func (d *decider) begin() Decision {
 		return respond(waitResponse(record, holder.Lease))
 	}
 	if d.call.External {
-		if decision, done := d.checkExternal(record, next, lease); done {
+		if decision, isDecided := d.checkExternal(record, next, lease); isDecided {
 			return decision
 		}
 	}
+
 	change := d.grant(next, lease)
 	if problem := d.admit(record, next, &change, 0); problem != nil {
 		return reject(problem)
@@ -64,7 +83,7 @@ func (d *decider) begin() Decision {
 //
 // It reports whether one of these cases applies.
 func (d *decider) decideExisting(record *Record) (Decision, bool) {
-	if decision, ok := d.decideStopped(record); ok {
+	if decision, isStopped := d.decideStopped(record); isStopped {
 		return decision, true
 	}
 	switch {
@@ -78,7 +97,8 @@ func (d *decider) decideExisting(record *Record) (Decision, bool) {
 		return d.replay(record), true
 	case record.State == InProgress && d.at.Time < record.Lease:
 		return respond(waitResponse(record, record.Lease)), true
-	case record.External && !d.call.External: // the caller would not send the downstream key, so a retry is unsafe
+	case record.External && !d.call.External:
+		// The caller would not send the downstream key, so a retry is unsafe.
 		return respond(responseFor(UncertainMessage, record)), true
 	}
 	return Decision{}, false
@@ -91,18 +111,19 @@ func (d *decider) decideDeadLettered() (Decision, bool) {
 	if d.inbox.letters.Len() == 0 {
 		return Decision{}, false
 	}
-	letter, ok := d.inbox.letters.Get(letterKey{d.call.Key, d.call.Fingerprint})
-	if !ok {
+	letter, hasLetter := d.inbox.letters.Get(letterKey{d.call.Key, d.call.Fingerprint})
+	if !hasLetter {
 		return d.claimLetter(nil)
 	}
-	if letter.Retried {
+	if letter.Retried { // An operator has allowed the message to run again.
 		return Decision{}, false
 	}
 	response := Response{Status: Conflict}
 	if letter.Reason != ReasonConflict {
 		response.Status = DeadMessage
 	}
-	return d.writeDeadLetter(*letter, &Record{Fingerprint: letter.Original}, response, Change{}), true
+	original := &Record{Fingerprint: letter.Original} // stands in for the expired record
+	return d.writeDeadLetter(*letter, original, response, Change{}), true
 }
 
 // replay responds to a delivery of a message that must not run again.
@@ -114,15 +135,19 @@ func (d *decider) replay(record *Record) Decision {
 	return Decision{Response: response, Stored: record.Response, Succeeded: record.Succeeded}
 }
 
-// nextRecord returns a copy of the record, or a new record if the record is nil, updated with the fields of the call.
+// nextRecord returns a copy of the stored record, or a new one if there is none, updated with the
+// fields of the call.
 func (d *decider) nextRecord(record *Record) *Record {
 	next := &Record{}
 	if record != nil {
 		*next = *record
 	} else {
-		next.Key, next.Created = d.call.Key, d.at.Time
+		next.Key = d.call.Key
+		next.Created = d.at.Time
 	}
-	next.Fingerprint, next.Entity, next.Sequence = d.call.Fingerprint, d.call.Entity, d.call.Sequence
+	next.Fingerprint = d.call.Fingerprint
+	next.Entity = d.call.Entity
+	next.Sequence = d.call.Sequence
 	if d.call.Correlation != "" {
 		next.Correlation = d.call.Correlation
 	}
@@ -133,12 +158,11 @@ func (d *decider) nextRecord(record *Record) *Record {
 // admit checks the quotas for a new message key or entity, and creates the consumer if necessary.
 // Existing records are exempt, so that a result is never lost because the inbox is full. A message
 // that takes a key closes the dead letters of the key's other bodies.
-func (d *decider) admit(record, next *Record, change *Change, result int) *Problem {
-	if next.Entity != "" && (record == nil || record.Entity != next.Entity) {
-		if problem := d.checkEntityQuota(); problem != nil {
-			if _, known := d.inbox.entities.Get(entityKey{next.ConsumerKey, next.Entity}); !known {
-				return problem
-			}
+func (d *decider) admit(record, next *Record, change *Change, resultBytes int) *Problem {
+	joinsEntity := next.Entity != "" && (record == nil || record.Entity != next.Entity)
+	if joinsEntity {
+		if problem := d.admitEntity(next); problem != nil {
+			return problem
 		}
 	}
 	if record != nil {
@@ -147,11 +171,26 @@ func (d *decider) admit(record, next *Record, change *Change, result int) *Probl
 	if problem := d.checkRecordQuotas(); problem != nil {
 		return problem
 	}
-	if problem := d.checkByteQuotas(next.size()+uint64(result), !next.State.finished()); problem != nil {
+	growth := next.size() + uint64(resultBytes)
+	staysInMemory := !next.State.finished()
+	if problem := d.checkByteQuotas(growth, staysInMemory); problem != nil {
 		return problem
 	}
 	change.closed = d.closeSiblings(next.Fingerprint, (*DeadLetter).pending)
 	return d.ensureConsumer(change)
+}
+
+// admitEntity applies the quota for entities, unless the message's entity exists. It checks the quota
+// first, which usually saves the lookup.
+func (d *decider) admitEntity(next *Record) *Problem {
+	problem := d.checkEntityQuota()
+	if problem == nil {
+		return nil
+	}
+	if _, exists := d.inbox.findEntity(next.ConsumerKey, next.Entity); exists {
+		return nil
+	}
+	return problem
 }
 
 // ensureConsumer creates the consumer with the default retention periods if it does not exist. A
@@ -159,12 +198,14 @@ func (d *decider) admit(record, next *Record, change *Change, result int) *Probl
 // cannot be declared, so it is updated to match the current setting.
 func (d *decider) ensureConsumer(change *Change) *Problem {
 	next := Consumer{ConsumerKey: d.call.ConsumerKey, RetentionPeriods: d.limits.defaultPeriods(d.call.Scope)}
-	switch {
-	case d.consumer != nil && (d.call.Scope != ScopeHTTP || *d.consumer == next):
-		return nil
-	case d.consumer == nil && uint64(d.inbox.consumers.Len()) >= d.limits.Consumers:
+	if d.consumer != nil {
+		isOutdated := d.call.Scope == ScopeHTTP && *d.consumer != next
+		if !isOutdated {
+			return nil
+		}
+	} else if uint64(d.inbox.consumers.Len()) >= d.limits.Consumers {
 		return &Problem{Full, d.limits.Consumers, "inbox_consumers"}
 	}
-	change.consumer = new(next) // allocate only here; most calls return above
+	change.consumer = new(next) // Allocate only here, because most calls return above.
 	return nil
 }

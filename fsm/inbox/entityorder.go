@@ -6,8 +6,8 @@ func (d *decider) isSuperseded(record *Record) bool {
 	if record.Entity == "" {
 		return false
 	}
-	last, ok := d.inbox.entities.Get(entityKey{record.ConsumerKey, record.Entity})
-	return ok && record.Sequence <= last.Sequence && record.Message != last.Message
+	last, exists := d.inbox.findEntity(record.ConsumerKey, record.Entity)
+	return exists && record.Sequence <= last.Sequence && record.Message != last.Message
 }
 
 // markStale records that a message was superseded. A message that may have had an external side
@@ -37,17 +37,19 @@ func (d *decider) declineUnsequenced(next *Record) Decision {
 	if d.call.Kind != Complete {
 		return decision
 	}
-	next.State, next.Owner, next.Alone = Released, [16]byte{}, false
+	next.State = Released
+	next.releaseGrant()
 	return decision.with(Change{record: next})
 }
 
-// advanceEntity adds an update to the change that records the record as the last applied message of its entity. It
-// does nothing if the entity already has a higher sequence number.
+// advanceEntity adds to a change that the message is the last applied one of its entity. It does
+// nothing if the entity already has a higher sequence number.
 func (d *decider) advanceEntity(record *Record, change *Change) {
 	if record.Entity == "" {
 		return
 	}
-	if last, ok := d.inbox.entities.Get(entityKey{record.ConsumerKey, record.Entity}); ok && last.Sequence > record.Sequence {
+	last, exists := d.inbox.findEntity(record.ConsumerKey, record.Entity)
+	if exists && last.Sequence > record.Sequence {
 		return
 	}
 	change.entity = &Entity{record.ConsumerKey, record.Entity, record.Sequence, record.Message, d.at.Time}

@@ -4,40 +4,51 @@ import "github.com/kvonce/kvonce/internal/state/inboxlimits"
 
 // grant leases the message to the caller with a new fencing token.
 func (d *decider) grant(next *Record, lease uint64) Change {
-	change := Change{record: next, fence: d.inbox.fence + 1}
+	change := Change{record: next, fence: d.nextFence()}
 	d.countLostGrant(next)
-	next.State, next.Fence, next.Owner, next.Lease = InProgress, change.fence, d.call.Owner, d.at.Time+lease
+	next.State = InProgress
+	next.Fence = change.fence
+	next.Owner = d.call.Owner
+	next.Lease = d.at.Time + lease
 	next.Attempts++
 	return change
 }
 
 // countLostGrant counts the grant that a new one takes over. The loss is blamed on the message only
-// if its worker ran nothing else. A worker that asks again for its own grant has not crashed.
-func (d *decider) countLostGrant(record *Record) {
+// if its worker ran nothing else. A worker that requests its own grant again has not crashed.
+//
+// The record next must still describe the previous grant.
+func (d *decider) countLostGrant(next *Record) {
 	if !d.limits.TrackLeases {
 		return
 	}
-	if record.State == InProgress && record.Owner != d.call.Owner {
-		record.LostGrants++
-		if record.Alone {
-			record.Crashes++
+	takesOver := next.State == InProgress && next.Owner != d.call.Owner
+	if takesOver {
+		next.LostGrants++
+		if next.Alone {
+			next.Crashes++
 		}
 	}
-	record.Alone = d.call.Alone
+	next.Alone = d.call.Alone
 }
 
-func granted(r *Record) Response {
-	a := responseFor(Granted, r)
-	a.Until, a.LostGrants, a.Crashes = r.Lease, r.LostGrants, r.Crashes
-	if r.External {
-		a.Downstream = r.Key.Downstream()
+// granted returns the response to the holder of a record's grant.
+func granted(record *Record) Response {
+	response := responseFor(Granted, record)
+	response.Until = record.Lease
+	response.LostGrants = record.LostGrants
+	response.Crashes = record.Crashes
+	if record.External {
+		response.Downstream = record.Key.Downstream()
 	}
-	return a
+	return response
 }
 
-// holdsGrant reports whether the caller holds an unexpired grant for the record.
+// holdsGrant reports whether the caller holds an unexpired grant for a message.
 func (d *decider) holdsGrant(record *Record) bool {
-	return record.State == InProgress && record.Owner == d.call.Owner && d.at.Time < record.Lease && d.withinWindow(record, 0)
+	isOwner := record.State == InProgress && record.Owner == d.call.Owner
+	isUnexpired := d.at.Time < record.Lease
+	return isOwner && isUnexpired && d.withinWindow(record, 0)
 }
 
 // leaseDuration returns the requested lease duration, or the default if the call specifies none.
@@ -51,30 +62,43 @@ func (d *decider) leaseDuration() (uint64, *Problem) {
 	return d.call.Lease, nil
 }
 
-// checkExternal checks that a lease for external work would end within the downstream idempotency
-// window. If not, it returns the final decision and true.
-//
-// The lease must fit according to both cluster time and wall time, because cluster time is only a
-// lower bound on elapsed time, and the highest wall time seen so far can stall. The window starts
-// at the first grant that may have sent a request. The start is the wall time of that grant's own
-// log entry, because the highest wall time may come from a clock that was ahead.
+// checkExternal sets the downstream idempotency window of next, and checks that a lease for external
+// work would end within it. If not, it returns the final decision and true.
 func (d *decider) checkExternal(record, next *Record, lease uint64) (Decision, bool) {
 	next.External = true
-	takeover := record != nil && record.External
-	if problem := d.checkWindow(lease); problem != nil && (!takeover || d.limits.TrackFailures) {
+	isTakeover := record != nil && record.External
+	// Below feature level 3, the window of a takeover is not validated.
+	validatesWindow := !isTakeover || d.limits.TrackFailures
+	if problem := d.checkWindow(lease); problem != nil && validatesWindow {
 		return reject(problem), true
 	}
-	if takeover {
-		next.MaybeSent = record.MaybeSent || record.State == InProgress
-		next.IdempotencyWindow = min(record.IdempotencyWindow, d.call.IdempotencyWindow)
-		if next.IdempotencyWindow == 0 || !d.withinWindow(next, lease) {
-			return d.markUncertain(record), true
-		}
-		return Decision{}, false
+	if isTakeover {
+		return d.continueWindow(record, next, lease)
 	}
-	next.IdempotencyWindow, next.FirstTime, next.FirstWall = d.call.IdempotencyWindow, d.at.Time, d.at.EntryWall
+	return d.startWindow(next, lease)
+}
+
+// startWindow starts the idempotency window at the first grant that may send a request. The start is
+// the wall time of that grant's own log entry, because the highest wall time may come from a clock
+// that was ahead.
+func (d *decider) startWindow(next *Record, lease uint64) (Decision, bool) {
+	next.IdempotencyWindow = d.call.IdempotencyWindow
+	next.FirstTime = d.at.Time
+	next.FirstWall = d.at.EntryWall
 	if !d.withinWindow(next, lease) {
 		return reject(&Problem{ClockBehind, d.limits.MaxSkew, "wall clock of the leader"}), true
+	}
+	return Decision{}, false
+}
+
+// continueWindow keeps the window of an earlier grant, whose worker may have sent a request. Another
+// attempt is safe only if the downstream system would still recognize it as a duplicate.
+func (d *decider) continueWindow(record, next *Record, lease uint64) (Decision, bool) {
+	next.MaybeSent = record.MaybeSent || record.State == InProgress
+	next.IdempotencyWindow = min(record.IdempotencyWindow, d.call.IdempotencyWindow)
+	downstreamDeduplicates := next.IdempotencyWindow > 0
+	if !downstreamDeduplicates || !d.withinWindow(next, lease) {
+		return d.markUncertain(record), true
 	}
 	return Decision{}, false
 }
@@ -89,10 +113,19 @@ func (d *decider) checkWindow(lease uint64) *Problem {
 	return nil
 }
 
-// withinWindow reports whether a lease that starts now would end within the record's downstream idempotency
-// window. It returns true if the record has no window.
+// withinWindow reports whether a lease that starts now would end within a message's downstream
+// idempotency window. It returns true if the message has no window.
+//
+// The lease must fit according to both cluster time and wall time, because cluster time is only a
+// lower bound on elapsed time, and the highest wall time seen so far can stall.
 func (d *decider) withinWindow(record *Record, lease uint64) bool {
-	return record.IdempotencyWindow == 0 || (d.at.Wall+lease+d.limits.MaxSkew <= record.FirstWall+record.IdempotencyWindow && d.at.Time+lease <= record.FirstTime+record.IdempotencyWindow)
+	window := record.IdempotencyWindow
+	if window == 0 {
+		return true
+	}
+	fitsWallTime := d.at.Wall+lease+d.limits.MaxSkew <= record.FirstWall+window
+	fitsClusterTime := d.at.Time+lease <= record.FirstTime+window
+	return fitsWallTime && fitsClusterTime
 }
 
 // markUncertain marks a message as uncertain, unless it is already in that state.
@@ -101,6 +134,7 @@ func (d *decider) markUncertain(record *Record) Decision {
 		return d.replay(record)
 	}
 	next := *record
-	next.State, next.Since = Uncertain, d.at.Time
+	next.State = Uncertain
+	next.Since = d.at.Time
 	return respond(responseFor(UncertainMessage, &next)).with(Change{record: &next})
 }

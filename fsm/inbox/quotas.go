@@ -31,7 +31,8 @@ func (d *decider) checkRecordQuotas() *Problem {
 	case d.limits.ConsumerRecords == 0:
 		return nil
 	}
-	return exceeded(quota{"inbox_consumer_records", d.inbox.ConsumerUsage(d.call.ConsumerKey).Records + 1, d.limits.ConsumerRecords})
+	usage := d.inbox.ConsumerUsage(d.call.ConsumerKey)
+	return exceeded(quota{"inbox_consumer_records", usage.Records + 1, d.limits.ConsumerRecords})
 }
 
 // checkByteQuotas rejects a call that would grow the inbox beyond a byte quota. The resident
@@ -44,7 +45,8 @@ func (d *decider) checkByteQuotas(growth uint64, resident bool) *Problem {
 	if d.call.Scope == ScopeHTTP {
 		own = quota{"http_key_bytes", d.inbox.scopes[ScopeHTTP].Bytes + growth, d.limits.HTTPBytes}
 	} else if d.limits.ConsumerBytes > 0 {
-		own = quota{"inbox_consumer_bytes", d.inbox.ConsumerUsage(d.call.ConsumerKey).Bytes + growth, d.limits.ConsumerBytes}
+		usage := d.inbox.ConsumerUsage(d.call.ConsumerKey)
+		own = quota{"inbox_consumer_bytes", usage.Bytes + growth, d.limits.ConsumerBytes}
 	}
 	if problem := exceeded(own); problem != nil || !resident || d.limits.MemoryBytes == 0 {
 		return problem

@@ -16,7 +16,7 @@ func (d *decider) retry() Decision {
 		return reject(&Problem{KeyTaken, 0, DetailReplaced})
 	case letter.Redrive != "":
 		return reject(&Problem{KeyTaken, 0, DetailRedriven})
-	case letter.Reason != ReasonConflict && !letter.unclaimed() && (!letter.Retried || d.call.Kind == RetryCorrected) && d.siblingRedriven():
+	case d.isBlockedBySibling(letter):
 		return reject(&Problem{KeyTaken, 0, DetailSiblingRedriven})
 	case !letter.retryable():
 		return reject(&Problem{NotResolvable, 0, DetailNotRejected})
@@ -38,6 +38,14 @@ func (d *decider) retry() Decision {
 	return d.readmit(record, letter.Fingerprint, Change{letter: &next})
 }
 
+// isBlockedBySibling reports whether a retry could run an event twice, because another body of the
+// key has been redriven. The repetition of an accepted Retry is not blocked.
+func (d *decider) isBlockedBySibling(letter *DeadLetter) bool {
+	isRejectedBody := letter.Reason != ReasonConflict && !letter.unclaimed()
+	isRepetition := letter.Retried && d.call.Kind != RetryCorrected
+	return isRejectedBody && !isRepetition && d.siblingRedriven()
+}
+
 // retryable reports whether the message was rejected without having had an effect.
 func (d *DeadLetter) retryable() bool { return d.Reason == ReasonRejected || d.NeverSent }
 
@@ -52,20 +60,22 @@ func (d *decider) withdrawRejection(record *Record) Decision {
 }
 
 // replace admits a corrected body in place of the rejected message. Both are the same business
-// event, so the same change closes every other way in which either could take effect: the dead letter is marked
+// event, so the same change closes every other way in which either could take effect: the rejected message's dead letter is marked
 // as replaced, and a dead letter that the corrected body got for its key conflict as retried.
 func (d *decider) replace(record *Record, letter DeadLetter) Decision {
 	if record != nil && record.State != Dead && (record.State != Released || record.External) {
 		return reject(&Problem{KeyTaken, 0, DetailRetried})
 	}
-	letter.ReplacedBy, letter.Retried = d.call.NewFingerprint, false
+	letter.ReplacedBy = d.call.NewFingerprint
+	letter.Retried = false
 	change := Change{letter: &letter}
 	if conflict, ok := d.inbox.letters.Get(letterKey{d.call.Key, d.call.NewFingerprint}); ok {
 		if conflict.Redrive != "" || conflict.Reason != ReasonConflict {
 			return reject(&Problem{KeyTaken, 0, DetailCorrectionUsed})
 		}
 		next := *conflict
-		next.Retried, change.conflict = true, &next
+		next.Retried = true
+		change.conflict = &next
 	}
 	return d.readmit(record, d.call.NewFingerprint, change)
 }
@@ -73,12 +83,22 @@ func (d *decider) replace(record *Record, letter DeadLetter) Decision {
 // readmit replaces a dead or expired record with a record in state Released, which reserves the
 // message key for the given fingerprint. The change holds the updated dead letters.
 func (d *decider) readmit(record *Record, fingerprint string, change Change) Decision {
-	next := &Record{Key: d.call.Key, State: Released, Fingerprint: fingerprint, Correlation: change.letter.Correlation,
-		Fence: d.inbox.fence + 1, Created: d.at.Time, Since: d.at.Time}
-	if record != nil {
-		next.Attempts, next.Entity, next.Sequence = record.Attempts, record.Entity, record.Sequence
+	next := &Record{
+		Key:         d.call.Key,
+		State:       Released,
+		Fingerprint: fingerprint,
+		Correlation: change.letter.Correlation,
+		Fence:       d.nextFence(),
+		Created:     d.at.Time,
+		Since:       d.at.Time,
 	}
-	change.record, change.fence = next, next.Fence
+	if record != nil {
+		next.Attempts = record.Attempts
+		next.Entity = record.Entity
+		next.Sequence = record.Sequence
+	}
+	change.record = next
+	change.fence = next.Fence
 	change.letter.Serial = d.newSerial()
 	if change.conflict != nil {
 		change.conflict.Serial = change.letter.Serial

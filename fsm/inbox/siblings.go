@@ -71,12 +71,15 @@ func (d *decider) pendingLetter() *DeadLetter {
 	return found[max(0, slices.IndexFunc(found, func(letter *DeadLetter) bool { return letter.Retried }))]
 }
 
-// settleLetters adds to the change what the verdict "applied" on the record means for the key's dead letters: the
+// settleLetters adds to a change what the verdict "applied" means for the key's dead letters: the
 // message's own is deleted, as after a retry, and the others are closed.
 func (d *decider) settleLetters(record *Record, change *Change) {
 	own := record.Fingerprint
-	if letter := d.pendingLetter(); letter != nil && !letter.Retried && (record.AnyFingerprint || letter.Fingerprint == own) {
-		own, change.discard = letter.Fingerprint, &letterKey{letter.Key, letter.Fingerprint}
+	letter := d.pendingLetter()
+	isOwnLetter := letter != nil && (record.AnyFingerprint || letter.Fingerprint == own)
+	if isOwnLetter && !letter.Retried {
+		own = letter.Fingerprint
+		change.discard = &letterKey{letter.Key, letter.Fingerprint}
 	}
 	change.closed = d.closeSiblings(own, (*DeadLetter).pending)
 }

@@ -64,7 +64,7 @@ func (d *decider) stop() Decision {
 	if d.inbox.stops.Len() >= MaxStops {
 		return reject(&Problem{Full, MaxStops, DetailStops})
 	}
-	change := Change{fence: d.inbox.fence + 1}
+	change := Change{fence: d.nextFence()}
 	change.stop = &StopRecord{Key: d.call.Key, Reason: d.call.Reason, Since: d.at.Time, Serial: change.fence}
 	if problem := d.ensureConsumer(&change); problem != nil {
 		return reject(problem)
@@ -96,8 +96,12 @@ func (d *decider) resolveUnrecorded(stop *StopRecord) Decision {
 		return d.unstop()
 	}
 	record := &Record{Key: d.call.Key, Created: d.at.Time, AnyFingerprint: true}
-	if letter := d.pendingLetter(); letter != nil && (letter.Retried || (d.call.Verdict == GivenUp && !letter.unclaimed())) {
-		record.Fingerprint, record.AnyFingerprint = letter.Fingerprint, false
+	if letter := d.pendingLetter(); letter != nil {
+		rejectsKnownBody := d.call.Verdict == GivenUp && !letter.unclaimed()
+		if letter.Retried || rejectsKnownBody {
+			record.Fingerprint = letter.Fingerprint
+			record.AnyFingerprint = false
+		}
 	}
 	return d.applyVerdict(record, stop)
 }
@@ -119,8 +123,15 @@ func (d *decider) unclaimedLetter() *DeadLetter {
 	if _, taken := d.inbox.letters.Get(letterKey{Key: d.call.Key}); taken {
 		return nil
 	}
-	return &DeadLetter{Key: d.call.Key, Reason: ReasonResolved, Text: d.call.Reason, First: d.at.Time, Last: d.at.Time,
-		NeverSent: true, Serial: d.newSerial()}
+	return &DeadLetter{
+		Key:       d.call.Key,
+		Reason:    ReasonResolved,
+		Text:      d.call.Reason,
+		First:     d.at.Time,
+		Last:      d.at.Time,
+		NeverSent: true,
+		Serial:    d.newSerial(),
+	}
 }
 
 // unclaimed reports whether the dead letter still waits for the first delivery of its message.
@@ -137,7 +148,7 @@ func (d *decider) decideResolvedUnseen(record *Record) Decision {
 }
 
 // claimLetter gives the delivery's fingerprint and payload to an unclaimed dead letter, and to the
-// dead record the record unless that has expired. From then on, they behave like any other.
+// dead record unless that has expired. From then on, they behave like any other.
 func (d *decider) claimLetter(record *Record) (Decision, bool) {
 	letter, ok := d.inbox.letters.Get(letterKey{Key: d.call.Key})
 	if !ok || !letter.unclaimed() {

@@ -43,8 +43,12 @@ func (d *decider) checkVersion() *Problem {
 	var version string
 	if d.call.Kind.allowedFields()&hasFingerprint != 0 {
 		letter, problem := d.deadLetter()
-		if problem != nil || (d.call.Kind == Redrive && letter.Redrive == d.call.RedriveKey) { // a repeated redrive gets the payload again
+		if problem != nil {
 			return problem
+		}
+		isRepeatedRedrive := d.call.Kind == Redrive && letter.Redrive == d.call.RedriveKey
+		if isRepeatedRedrive { // It gets the payload again, although the first changed the version.
+			return nil
 		}
 		version = letter.Version()
 	} else {

@@ -162,7 +162,7 @@ func appendProgress(b []byte, p registry.Progress) []byte {
 // append encodes the item as its kind followed by a length-prefixed body, so that a node can skip
 // an item of unknown kind.
 func (it *Item) append(b []byte) []byte {
-	return canon.AppendMade(append(b, byte(it.Kind)), it.appendBody)
+	return canon.AppendPrefixed(append(b, byte(it.Kind)), it.appendBody)
 }
 
 func (it *Item) appendBody(b []byte) []byte {

@@ -9,8 +9,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Places resolves node IDs to Raft addresses. It must be safe for concurrent use.
-type Places interface {
+// AddressBook resolves node IDs to Raft addresses. It must be safe for concurrent use.
+type AddressBook interface {
 	// Of returns a node's candidate addresses, most likely first.
 	Of(nodeID string) []string
 	// Found records the address at which a node responded. Missed records that the node responded
@@ -21,8 +21,8 @@ type Places interface {
 
 // tryAddresses tries a node's candidate addresses in order. Each attempt gets only a share of the
 // remaining time, because an attempt to reach a dead host would otherwise use all of it.
-func tryAddresses[T any](ctx context.Context, places Places, id string, try func(ctx context.Context, addr string) (T, error)) (found T, err error) {
-	all := places.Of(id)
+func tryAddresses[T any](ctx context.Context, book AddressBook, id string, try func(ctx context.Context, addr string) (T, error)) (found T, err error) {
+	all := book.Of(id)
 	if len(all) == 0 {
 		return found, fmt.Errorf("transport: no known address for node %s", id)
 	}
@@ -31,12 +31,12 @@ func tryAddresses[T any](ctx context.Context, places Places, id string, try func
 		got, failed := try(part, addr)
 		cancel()
 		if failed == nil {
-			places.Found(id, addr)
+			book.Found(id, addr)
 			return got, nil
 		}
 		err = errors.Join(err, failed)
 	}
-	places.Missed(id)
+	book.Missed(id)
 	return found, err
 }
 
@@ -57,11 +57,11 @@ func checkNodeID(id string, remote *kvoncev1.PeerHello) error {
 	return nil
 }
 
-// ProbeNode is like Probe, but resolves a node ID with StreamOptions.Places, which must be set.
+// ProbeNode is like Probe, but resolves a node ID with StreamOptions.AddressBook, which must be set.
 func (l *StreamLayer) ProbeNode(ctx context.Context, id string) (*kvoncev1.PeerHello, error) {
 	ctx, cancel := l.handshakeContext(ctx)
 	defer cancel()
-	return tryAddresses(ctx, l.options.Places, id, func(ctx context.Context, addr string) (*kvoncev1.PeerHello, error) {
+	return tryAddresses(ctx, l.options.AddressBook, id, func(ctx context.Context, addr string) (*kvoncev1.PeerHello, error) {
 		h, err := l.Probe(ctx, addr)
 		if err == nil {
 			err = checkNodeID(id, h)

@@ -38,17 +38,17 @@ type StreamOptions struct {
 	ReadTimeout time.Duration
 	// DialMap, if set, maps a Raft address to the address to dial, for NAT or fault injection.
 	DialMap func(addr string) string
-	// Places, if set, resolves node IDs. Dial and DialCalls then take a node ID instead of an
+	// AddressBook, if set, resolves node IDs. Dial and DialCalls then take a node ID instead of an
 	// address, and reject a peer with a different ID.
-	Places Places
+	AddressBook AddressBook
 	// Accept and Connect, if set, encrypt connections. Accept receives a connection that has a
 	// deadline and has not been read from. Connect opens a connection to addr by calling the dial
 	// function, possibly more than once.
 	Accept  func(net.Conn) (net.Conn, error)
 	Connect func(ctx context.Context, addr string, dial func(context.Context) (net.Conn, error)) (net.Conn, error)
-	// Good, if set, reports whether a connection is allowed. It is called after the connection's
+	// Allowed, if set, reports whether a connection is allowed. It is called after the connection's
 	// handshake, and again by [StreamLayer.Recheck].
-	Good func(net.Conn) bool
+	Allowed func(net.Conn) bool
 	// Lost, if set, is called in a new goroutine when a node's last inbound Raft connection closes.
 	Lost func(nodeID string)
 	// Logger is where the stream layer logs; nil means slog.Default().
@@ -103,8 +103,8 @@ func NewStreamLayer(lis net.Listener, advertise string, h Hellos, o StreamOption
 	if o.Accept == nil {
 		o.Accept = func(c net.Conn) (net.Conn, error) { return c, nil }
 	}
-	if o.Good == nil {
-		o.Good = func(net.Conn) bool { return true }
+	if o.Allowed == nil {
+		o.Allowed = func(net.Conn) bool { return true }
 	}
 	if o.Connect == nil {
 		o.Connect = func(ctx context.Context, _ string, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
@@ -221,17 +221,19 @@ func (l *StreamLayer) registerPeer(c *raftConn, remote *kvoncev1.PeerHello) erro
 	l.mu.Lock()
 	c.remote = remote
 	l.mu.Unlock()
-	if !l.options.Good(c.Conn) {
+	if !l.options.Allowed(c.Conn) {
 		return errTLSRequired
 	}
 	return l.check(remote)
 }
 
-// Recheck closes open connections that no longer pass Hellos.Check or StreamOptions.Good.
+// Recheck closes open connections that no longer pass Hellos.Check or StreamOptions.Allowed.
 func (l *StreamLayer) Recheck() {
 	l.mu.Lock()
 	open := slices.Collect(maps.Keys(l.conns))
-	open = slices.DeleteFunc(open, func(c *raftConn) bool { return c.remote == nil || (l.options.Good(c.Conn) && l.check(c.remote) == nil) })
+	open = slices.DeleteFunc(open, func(c *raftConn) bool {
+		return c.remote == nil || (l.options.Allowed(c.Conn) && l.check(c.remote) == nil)
+	})
 	l.mu.Unlock()
 	for _, c := range open {
 		_ = c.Close() // the peer may have closed it already
@@ -358,12 +360,12 @@ func (l *StreamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 }
 
 // dial opens a connection that both nodes must validate. The target is a node id if
-// StreamOptions.Places is set, and an address otherwise.
+// StreamOptions.AddressBook is set, and an address otherwise.
 func (l *StreamLayer) dial(ctx context.Context, target string, p kvoncev1.PeerHello_Purpose) (net.Conn, error) {
-	if l.options.Places == nil {
+	if l.options.AddressBook == nil {
 		return l.dialAt(ctx, "", target, p)
 	}
-	return tryAddresses(ctx, l.options.Places, target, func(ctx context.Context, addr string) (net.Conn, error) { return l.dialAt(ctx, target, addr, p) })
+	return tryAddresses(ctx, l.options.AddressBook, target, func(ctx context.Context, addr string) (net.Conn, error) { return l.dialAt(ctx, target, addr, p) })
 }
 
 // dialAt connects to an address. If id is not empty, it rejects a node with a different id.

@@ -217,7 +217,7 @@ func TestRecheckClosesConnectionsOfRejectedPeer(t *testing.T) {
 // TLS may become required during a handshake. Recheck skips connections that are still in their
 // handshake, so the handshake itself must reject them.
 func TestHandshakeRejectsPlaintextOnceTLSIsRequired(t *testing.T) {
-	refusing := StreamOptions{Good: func(net.Conn) bool { return false }}
+	refusing := StreamOptions{Allowed: func(net.Conn) bool { return false }}
 	here, there := runLayer(t, &fakeHellos{id: "here"}, refusing), runLayer(t, &fakeHellos{id: "there"}, StreamOptions{})
 	here.Open()
 	there.Open()

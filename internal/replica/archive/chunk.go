@@ -44,7 +44,7 @@ func (c *chunk) fill(a inbox.Archive, live inbox.Extent, maxBytes int) (err erro
 }
 
 func (c *chunk) add(r *inbox.Record) {
-	c.records, c.count = canon.AppendMade(c.records, r.Append), c.count+1
+	c.records, c.count = canon.AppendPrefixed(c.records, r.Append), c.count+1
 }
 
 func (c *chunk) encode() []byte {

@@ -60,7 +60,7 @@ func (c *chunk) append(b []byte) []byte {
 }
 
 func appendEvent(e *fsm.Event, b []byte) []byte {
-	return canon.AppendMade(b, func(b []byte) []byte {
+	return canon.AppendPrefixed(b, func(b []byte) []byte {
 		b, _ = e.AppendBinary(b) // never fails
 		return b
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// addressBook tracks the Raft addresses of other nodes. It implements transport.Places. It uses
+// addressBook tracks the Raft addresses of other nodes. It implements transport.AddressBook. It uses
 // these sources, in order of precedence:
 //   - The address at which the node last responded.
 //   - The address that the node advertises.
@@ -33,7 +33,7 @@ func newAddressBook(self, address string, listed []datadir.Peer, members func() 
 		advertised: map[string]string{self: address}, reported: map[string]string{}}
 }
 
-// Of implements transport.Places.
+// Of implements transport.AddressBook.
 func (b *addressBook) Of(id string) (list []string) {
 	add := func(address string) {
 		// Port 0 cannot be dialed.
@@ -60,14 +60,14 @@ func (b *addressBook) Of(id string) (list []string) {
 	return list
 }
 
-// Found implements transport.Places.
+// Found implements transport.AddressBook.
 func (b *addressBook) Found(id, address string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.found[id] = address
 }
 
-// Missed implements transport.Places.
+// Missed implements transport.AddressBook.
 func (b *addressBook) Missed(id string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

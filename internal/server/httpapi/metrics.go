@@ -41,7 +41,7 @@ func flag(b bool) float64 {
 func metricsOf(s *service.Stats) []metric {
 	return append(slices.Concat(replicationMetrics(s), storageMetrics(s), backupMetrics(s.ContinuousBackup, s.BackupAgreement)),
 		gauge("started", flag(s.Started), "1 once this node is part of a cluster."),
-		gauge("certificate_end_timestamp_seconds", max(s.CertificateEnd.Unix(), 0),
+		gauge("certificate_end_timestamp_seconds", max(s.CertificateExpiry.Unix(), 0),
 			"Unix time of the earliest expiry in this node's certificate chain; 0 if it has none."),
 		gauge("tls_handshakes_waiting", s.HandshakesWaiting, "TLS handshakes of clients that are queued for CPU time."),
 		counter("tls_handshakes_dropped", s.HandshakesDropped,

@@ -86,8 +86,8 @@ func New(c Config) (*Node, error) {
 		ConflictingCluster: n.conflictingCluster, Memory: memoryUsage, Disk: n.diskSpace, Inodes: n.inodes,
 		OutputWarnings: n.outputWarnings, DroppedLogLines: n.droppedLogLines, ContinuousBackup: n.backupStatus,
 		BackupAgreement: n.backupWatch.comparison, Placement: n.lastPlacement,
-		Handshakes:     func() (int, uint64) { return n.keys.Handshakes() },
-		CertificateEnd: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
+		Handshakes:        func() (int, uint64) { return n.keys.Handshakes() },
+		CertificateExpiry: func() time.Time { return n.keys.End() }, Tracer: c.Tracer}, n.audit)
 	if n.keys, err = secure.Load(c.TLS, n.requiresTLS, n.log); err != nil {
 		return nil, &FatalError{ExitUsage, err}
 	}

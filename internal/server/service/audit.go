@@ -69,7 +69,7 @@ func (q *requestHandler) callerEvent(creds access.Credentials) audit.Event {
 	}
 	e := audit.Event{Address: creds.Address}
 	view := q.replica.View()
-	if u, ok := view.Access().Who(creds, view.Time()); ok {
+	if u, ok := view.Access().UserOf(creds, view.Time()); ok {
 		e.User = u.Name
 	}
 	return e

@@ -67,7 +67,7 @@ func authorizeAt(rules *access.Rules, now uint64, creds access.Credentials, need
 	if !rules.Enabled || creds.Local {
 		return nil
 	}
-	u, ok := rules.Who(creds, now)
+	u, ok := rules.UserOf(creds, now)
 	if !ok {
 		return fmt.Errorf("%w: %s", errUnauthenticated, rules.Diagnose(creds))
 	}
@@ -263,7 +263,7 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 // its secret.
 func (q *requestHandler) verifier(c transport.Caller) registry.Verifier {
 	view := q.replica.View()
-	u, ok := view.Access().Who(c.Credentials, view.Time())
+	u, ok := view.Access().UserOf(c.Credentials, view.Time())
 	if !ok {
 		return c.Verifier
 	}

@@ -49,7 +49,7 @@ func (s *Service) identify(c access.Credentials) (budget.User, bool) {
 		return budget.User{}, false
 	}
 	view := q.replica.View()
-	u, ok := view.Access().Who(c, view.Time())
+	u, ok := view.Access().UserOf(c, view.Time())
 	if !ok {
 		return budget.User{}, false
 	}

@@ -113,7 +113,7 @@ func idempotentCommand(r *kvoncev1.ProcessKeyedRequest, view *fsm.State) (c fsm.
 		return c, invalid("inbox", "must be a process call")
 	}
 	c.Inbox.Scope = inbox.ScopeHTTP
-	if u, ok := view.Access().Who(credentialsFrom(r.GetCaller()), view.Time()); ok {
+	if u, ok := view.Access().UserOf(credentialsFrom(r.GetCaller()), view.Time()); ok {
 		scopeToUser(c.Inbox, u.Name, view)
 	}
 	if len(r.GetIdentity()) > 0 && !usesLegacyFingerprint(c.Inbox, view) {

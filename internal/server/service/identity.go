@@ -23,9 +23,9 @@ type Identity struct {
 	// Exposed reports whether other machines can currently reach the node without TLS. If Exposed
 	// is nil, the node is never reachable without TLS.
 	Exposed func() bool
-	// CertificateEnd returns the expiry time of the node's certificate. If it is nil or returns the
+	// CertificateExpiry returns the expiry time of the node's certificate. If it is nil or returns the
 	// zero time, the node has no certificate.
-	CertificateEnd func() time.Time
+	CertificateExpiry func() time.Time
 	// Handshakes counts the clients' queued and dropped TLS handshakes. It may be nil.
 	Handshakes func() (waiting int, dropped uint64)
 	// ConflictingCluster describes another live cluster that competes with this node's cluster. No
@@ -60,10 +60,10 @@ type Identity struct {
 func (i *Identity) plaintextExposed() bool { return i.Exposed != nil && i.Exposed() }
 
 func (i *Identity) certificateExpiry() time.Time {
-	if i.CertificateEnd == nil {
+	if i.CertificateExpiry == nil {
 		return time.Time{}
 	}
-	return i.CertificateEnd()
+	return i.CertificateExpiry()
 }
 
 func (i *Identity) conflictingCluster() string {

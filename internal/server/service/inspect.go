@@ -28,7 +28,7 @@ func keyGrants(view *fsm.State, creds access.Credentials) (grants []access.Grant
 	if permits(view, creds, needOfRange(access.Read, nil, nil)) {
 		return []access.Grant{{Beginning: true}}
 	}
-	user, _ := view.Access().Who(creds, view.Time())
+	user, _ := view.Access().UserOf(creds, view.Time())
 	for _, role := range view.Access().Roles {
 		if slices.Contains(user.Roles, role.Name) {
 			grants = append(grants, role.Grants...)

@@ -19,7 +19,7 @@ func checkLockout(view *fsm.State, creds access.Credentials, changes []access.Ch
 		return nil // no lockout is possible, or the state machine rejects the change
 	}
 	isAdmin := func(c access.Credentials) bool {
-		u, ok := next.Who(c, view.Time())
+		u, ok := next.UserOf(c, view.Time())
 		return ok && next.May(u, access.Need{Permission: access.Administer})
 	}
 	isAdminToken := func(t access.Token) bool { return isAdmin(access.Credentials{Token: t.Hash}) }

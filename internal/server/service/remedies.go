@@ -27,7 +27,7 @@ const (
 // any caller if authentication is disabled.
 func registrationItem(view *fsm.State, creds access.Credentials, reg registry.Registration) *fsm.Item {
 	rules := view.Access()
-	u, known := rules.Who(creds, view.Time())
+	u, known := rules.UserOf(creds, view.Time())
 	if known = known && rules.Enabled; known {
 		reg.Verifier = ownedBy(u.Name, reg.Verifier)
 	}

@@ -112,8 +112,8 @@ type Stats struct {
 	PlainTextExposed bool
 	// OpenToAll reports that other machines can reach the node and authentication is disabled.
 	OpenToAll bool
-	// CertificateEnd is the expiry time of the node's certificate, or the zero time if it has none.
-	CertificateEnd time.Time
+	// CertificateExpiry is the expiry time of the node's certificate, or the zero time if it has none.
+	CertificateExpiry time.Time
 	// HandshakesWaiting and HandshakesDropped describe the queue of clients' TLS handshakes.
 	HandshakesWaiting int
 	HandshakesDropped uint64
@@ -166,7 +166,7 @@ type Stats struct {
 // Stats returns the node's current statistics.
 func (s *Service) Stats() Stats {
 	out := Stats{Version: s.self.Version, PlainTextExposed: s.self.plaintextExposed(), OpenToAll: s.OpenToAll(),
-		CertificateEnd: s.self.certificateExpiry(), SplitCluster: s.self.conflictingCluster() != "",
+		CertificateExpiry: s.self.certificateExpiry(), SplitCluster: s.self.conflictingCluster() != "",
 		Memory: s.self.memory(), ContinuousBackup: s.self.continuousBackup(),
 		AuditLogFailing: s.audit.Err() != nil, AuditEventsLost: s.audit.Lost(),
 		BackupAgreement: s.self.backupAgreement(), Warnings: s.warnings(health.EveryWarning)}

@@ -17,7 +17,7 @@ func (s *Service) WhoAmI(ctx context.Context, path string) (user string, denial 
 		return "", responseToError(err)
 	}
 	p := s.policy()
-	if u, ok := p.Rules.Who(transport.CredentialsOf(ctx), p.Time); ok && p.Rules.Enabled {
+	if u, ok := p.Rules.UserOf(transport.CredentialsOf(ctx), p.Time); ok && p.Rules.Enabled {
 		return u.Name, nil
 	}
 	return "", nil

@@ -163,7 +163,7 @@ func (q *requestHandler) queuedAs(caller transport.Caller) fairqueue.Caller {
 		Address: caller.Credentials.Address,
 	}
 	view := q.replica.View()
-	if user, ok := view.Access().Who(caller.Credentials, view.Time()); ok {
+	if user, ok := view.Access().UserOf(caller.Credentials, view.Time()); ok {
 		queued.User = user.Name
 	}
 	return queued

@@ -35,7 +35,7 @@ func hash(c byte) Hash { return Hash(strings.Repeat(string(c), hashBytes)) }
 func TestGrantsDetermineWhatAUserMayDo(t *testing.T) {
 	r := sampleRules(t)
 	user := func(name string) *User {
-		u, ok := r.Who(Credentials{Name: name}, 0)
+		u, ok := r.UserOf(Credentials{Name: name}, 0)
 		require.True(t, ok)
 		return u
 	}
@@ -123,7 +123,7 @@ func TestUsersAreAuthenticatedByTokenOrCertificate(t *testing.T) {
 		{Credentials{Name: "Anna"}, 0, ""},
 		{Credentials{}, 0, ""},
 	} {
-		u, ok := r.Who(x.creds, x.now)
+		u, ok := r.UserOf(x.creds, x.now)
 		require.Equal(t, x.name != "", ok, "%+v", x)
 		if ok {
 			require.Equal(t, x.name, u.Name)

@@ -44,8 +44,8 @@ func CredentialsOf(authorization, certificate string) Credentials {
 	return c
 }
 
-// Who returns the user that the credentials identify at the given cluster time.
-func (r *Rules) Who(c Credentials, now uint64) (*User, bool) {
+// UserOf returns the user that the credentials identify at the given cluster time.
+func (r *Rules) UserOf(c Credentials, now uint64) (*User, bool) {
 	name := c.Name
 	if c.Token != "" {
 		i, ok := find(r.Tokens, string(c.Token))
@@ -61,7 +61,7 @@ func (r *Rules) Who(c Credentials, now uint64) (*User, bool) {
 	return &r.Users[i], true
 }
 
-// Diagnose explains why [Rules.Who] rejected the credentials. The text goes to an unauthenticated
+// Diagnose explains why [Rules.UserOf] rejected the credentials. The text goes to an unauthenticated
 // caller, so it describes only what that caller sent, and never names the owner of a token.
 func (r *Rules) Diagnose(c Credentials) string {
 	_, stored := find(r.Tokens, string(c.Token))

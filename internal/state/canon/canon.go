@@ -36,9 +36,9 @@ func AppendBytes[T ~string | ~[]byte](b []byte, v T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(v))), v...)
 }
 
-// AppendMade is like AppendBytes, but takes a function that appends the content, so it needs no
+// AppendPrefixed is like AppendBytes, but takes a function that appends the content, so it needs no
 // intermediate buffer.
-func AppendMade(b []byte, body func([]byte) []byte) []byte {
+func AppendPrefixed(b []byte, body func([]byte) []byte) []byte {
 	at := len(b)
 	b = body(b)
 	var length [binary.MaxVarintLen64]byte

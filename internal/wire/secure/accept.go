@@ -74,7 +74,7 @@ func detectTLS(c net.Conn) (isTLS bool, rest *peekedConn, err error) {
 // connection after an error.
 func (k *Keys) AcceptNode(c net.Conn) (net.Conn, error) {
 	c, err := k.accept(c, k.peerConfig)
-	if err == nil && !k.Good(c) {
+	if err == nil && !k.Allows(c) {
 		err = k.mismatchError()
 	}
 	return c, err
@@ -97,9 +97,9 @@ func (k *Keys) accept(c net.Conn, config func() *tls.Config) (net.Conn, error) {
 	return rest, nil
 }
 
-// Good reports whether a connection is allowed. A connection is allowed if it uses TLS or if TLS is
+// Allows reports whether a connection is allowed. A connection is allowed if it uses TLS or if TLS is
 // not required.
-func (k *Keys) Good(c net.Conn) bool {
+func (k *Keys) Allows(c net.Conn) bool {
 	_, encrypted := c.(*tls.Conn)
 	return encrypted || !k.RefusesPlain()
 }

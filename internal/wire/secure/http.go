@@ -24,7 +24,7 @@ func (k *Keys) ServeHTTP(s *http.Server, l net.Listener) error {
 		return context.WithValue(ctx, connKey{}, c)
 	}
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c, ok := r.Context().Value(connKey{}).(*lazyTLSConn); ok && !k.Good(c.current()) {
+		if c, ok := r.Context().Value(connKey{}).(*lazyTLSConn); ok && !k.Allows(c.current()) {
 			http.Error(w, message+".", http.StatusBadRequest)
 			return
 		} else if ok {

@@ -28,8 +28,8 @@ type admin struct {
 }
 
 func (a *admin) replica() (*replica.Replica, error) {
-	if q := a.service.started.Load(); q != nil {
-		return q.replica, nil
+	if h := a.service.started.Load(); h != nil {
+		return h.replica, nil
 	}
 	return nil, errNotReady
 }

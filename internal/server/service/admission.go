@@ -15,23 +15,23 @@ import (
 // level, so that older versions never see that command in the log. It also rejects a command that
 // the caller is not authorized to run, or that would disconnect nodes. Only the leader has the
 // current state that these checks need, so other nodes report that they are not the leader.
-func (q *requestHandler) admit(creds access.Credentials, command *fsm.Command) error {
-	if err := q.replica.Leads(); err != nil {
+func (h *requestHandler) admit(creds access.Credentials, command *fsm.Command) error {
+	if err := h.replica.Leads(); err != nil {
 		return err
 	}
-	view := q.replica.View()
-	if err := q.checkLevelOf(view, command); err != nil {
-		return q.asRetryableDuringStartup(err)
+	view := h.replica.View()
+	if err := h.checkLevelOf(view, command); err != nil {
+		return h.asRetryableDuringStartup(err)
 	}
 	if view.Access().Enabled {
-		if err := authorize(q.replica, view, creds, needsOf(command)...); err != nil {
+		if err := authorize(h.replica, view, creds, needsOf(command)...); err != nil {
 			return err
 		}
 	}
 	return cmp.Or(
 		checkLockout(view, creds, command.Access),
-		q.checkMemberCertificates(command),
-		q.checkTLSFlag(command),
+		h.checkMemberCertificates(command),
+		h.checkTLSFlag(command),
 	)
 }
 
@@ -41,25 +41,25 @@ func (q *requestHandler) admit(creds access.Credentials, command *fsm.Command) e
 //
 // Unless it returns an error, the caller must reply through the returned function, which lets the
 // next removal start.
-func (q *requestHandler) admitExclusively(
+func (h *requestHandler) admitExclusively(
 	creds access.Credentials, command *fsm.Command, reply replyFunc,
 ) (replyFunc, error) {
-	if err := q.admit(creds, command); err != nil {
+	if err := h.admit(creds, command); err != nil {
 		return reply, err
 	}
 	if !slices.ContainsFunc(command.Access, removesCredentials) {
 		return reply, nil
 	}
-	if !q.removing.CompareAndSwap(false, true) {
+	if !h.removing.CompareAndSwap(false, true) {
 		return reply, fmt.Errorf("another user or token is being deleted: %w", replica.ErrBusy)
 	}
 	// Check again, because another removal may have finished since the first check.
-	if err := q.admit(creds, command); err != nil {
-		q.removing.Store(false)
+	if err := h.admit(creds, command); err != nil {
+		h.removing.Store(false)
 		return reply, err
 	}
 	return func(response *kvoncev1.Response) {
-		q.removing.Store(false)
+		h.removing.Store(false)
 		reply(response)
 	}, nil
 }
@@ -79,28 +79,28 @@ type admission struct {
 
 // newAdmission must be called before admit, so that reauthorize notices a change of the rules
 // between the two calls.
-func (q *requestHandler) newAdmission(caller access.Credentials, command []byte) admission {
-	return admission{caller: caller, rules: q.replica.View().Access(), command: command}
+func (h *requestHandler) newAdmission(caller access.Credentials, command []byte) admission {
+	return admission{caller: caller, rules: h.replica.View().Access(), command: command}
 }
 
 // reauthorize authorizes a queued command again if the access rules have changed since its
 // admission.
-func (q *requestHandler) reauthorize(admitted *admission) error {
-	view := q.replica.View()
+func (h *requestHandler) reauthorize(admitted *admission) error {
+	view := h.replica.View()
 	if view.Access() == admitted.rules {
 		return nil
 	}
 	command, err := fsm.DecodeCommand(admitted.command)
 	if err != nil { // The state machine rejects such a command, so it needs no permission.
-		return authorize(q.replica, view, admitted.caller)
+		return authorize(h.replica, view, admitted.caller)
 	}
-	return authorize(q.replica, view, admitted.caller, needsOf(&command)...)
+	return authorize(h.replica, view, admitted.caller, needsOf(&command)...)
 }
 
 // admitClient authenticates the caller of a request that needs no specific permission.
-func (q *requestHandler) admitClient(creds access.Credentials) error {
-	if err := q.replica.Leads(); err != nil {
+func (h *requestHandler) admitClient(creds access.Credentials) error {
+	if err := h.replica.Leads(); err != nil {
 		return err
 	}
-	return authorize(q.replica, q.replica.View(), creds)
+	return authorize(h.replica, h.replica.View(), creds)
 }

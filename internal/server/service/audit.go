@@ -22,15 +22,15 @@ import (
 
 // audited wraps the reply function so that the request is also recorded in the audit log, provided
 // that this node decides the request's outcome.
-func (q *requestHandler) audited(
+func (h *requestHandler) audited(
 	c transport.Caller, r *kvoncev1.Request, reply replyFunc,
 ) replyFunc {
-	if q.audit == nil {
+	if h.audit == nil {
 		return reply
 	}
-	caller := q.callerEvent(c.Credentials) // Look up the user first, because the request may delete that user.
+	caller := h.callerEvent(c.Credentials) // Look up the user first, because the request may delete that user.
 	return func(out *kvoncev1.Response) {
-		for i, e := range q.auditEvents(r, out) {
+		for i, e := range h.auditEvents(r, out) {
 			out := responseAt(out, i)
 			e.User, e.Address = caller.User, caller.Address
 			if r.GetWrite() != nil && decided(out) {
@@ -40,7 +40,7 @@ func (q *requestHandler) audited(
 			if s := out.GetCommand().GetInbox().GetStatus(); s != 0 {
 				e.Status = s.String()
 			}
-			q.audit.Add(e)
+			h.audit.Add(e)
 		}
 		reply(out)
 	}
@@ -63,12 +63,12 @@ func decided(out *kvoncev1.Response) bool {
 }
 
 // callerEvent returns an audit event with the caller's user name and address.
-func (q *requestHandler) callerEvent(creds access.Credentials) audit.Event {
+func (h *requestHandler) callerEvent(creds access.Credentials) audit.Event {
 	if creds.Local {
 		return audit.Event{Address: "local"}
 	}
 	e := audit.Event{Address: creds.Address}
-	view := q.replica.View()
+	view := h.replica.View()
 	if u, ok := view.Access().UserOf(creds, view.Time()); ok {
 		e.User = u.Name
 	}
@@ -77,7 +77,7 @@ func (q *requestHandler) callerEvent(creds access.Credentials) audit.Event {
 
 // auditEvents returns the audit events for a request. It covers operator and administrator actions,
 // requests that failed authentication or authorization, and all writes if --audit-writes is set.
-func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response) []audit.Event {
+func (h *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response) []audit.Event {
 	if out.GetOutcome() == kvoncev1.Outcome_REFUSED && retryable(out.GetCode()) {
 		return nil // another node or a later attempt decides the outcome
 	}
@@ -91,7 +91,7 @@ func (q *requestHandler) auditEvents(r *kvoncev1.Request, out *kvoncev1.Response
 	// An import begins with a CheckImport read, so a denial of that read is audited as an import.
 	case denied && r.GetRead().GetInbox().GetCheckImport() != nil:
 		return []audit.Event{eventOfImport(&kvoncev1.ImportItems{Consumer: r.GetRead().GetInbox().GetConsumer()}, out)}
-	case !denied && (m == nil || (!q.audit.Writes() && !m.Privileged())):
+	case !denied && (m == nil || (!h.audit.Writes() && !m.Privileged())):
 		return nil
 	case m != nil:
 		c, err := commandOf(m)
@@ -247,11 +247,11 @@ func quoteIfNeeded(name string) string {
 // recordAudit adds a cluster-wide operation to the audit log if this node decided the operation's
 // outcome. The err argument is the error that was returned to the caller.
 func (s *Service) recordAudit(ctx context.Context, err error, action string, about ...string) {
-	q := s.started.Load()
-	if q == nil || q.audit == nil || errors.Is(err, errNotReady) || status.Code(err) == codes.FailedPrecondition {
+	h := s.started.Load()
+	if h == nil || h.audit == nil || errors.Is(err, errNotReady) || status.Code(err) == codes.FailedPrecondition {
 		return
 	}
-	e := q.callerEvent(transport.CredentialsOf(ctx))
+	e := h.callerEvent(transport.CredentialsOf(ctx))
 	about = slices.DeleteFunc(about, func(name string) bool { return name == "" }) // drop omitted arguments
 	e.Action, e.About, e.Outcome, e.Code = action, about, kvoncev1.Outcome_REFUSED.String(), kvoncev1.Code_NOT_ALLOWED.String()
 	switch status.Code(err) {
@@ -265,5 +265,5 @@ func (s *Service) recordAudit(ctx context.Context, err error, action string, abo
 	default:
 		e.Outcome, e.Code = kvoncev1.Outcome_UNKNOWN.String(), "UNANSWERED"
 	}
-	q.audit.Add(e)
+	h.audit.Add(e)
 }

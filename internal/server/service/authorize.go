@@ -83,11 +83,11 @@ var _ transport.UserNamer = (*Service)(nil)
 
 // UserOf implements transport.UserNamer.
 func (s *Service) UserOf(c transport.Caller) string {
-	q := s.started.Load()
-	if q == nil || !q.replica.View().Access().Enabled {
+	h := s.started.Load()
+	if h == nil || !h.replica.View().Access().Enabled {
 		return ""
 	}
-	return q.callerEvent(c.Credentials).User
+	return h.callerEvent(c.Credentials).User
 }
 
 // CheckPermission returns nil if the caller has the cluster-wide permission that an HTTP path
@@ -110,8 +110,8 @@ func (s *Service) authorizeCluster(ctx context.Context, permission access.Permis
 func (s *Service) authorizeCaller(ctx context.Context, needs ...access.Need) error {
 	creds := transport.CredentialsOf(ctx)
 	err := s.checkPolicy(creds, needs)
-	if q := s.started.Load(); q != nil && unknownToken(creds, err) {
-		q.catchUp(ctx)
+	if h := s.started.Load(); h != nil && unknownToken(creds, err) {
+		h.catchUp(ctx)
 		return s.checkPolicy(creds, needs)
 	}
 	return err
@@ -120,8 +120,8 @@ func (s *Service) authorizeCaller(ctx context.Context, needs ...access.Need) err
 func (s *Service) checkPolicy(creds access.Credentials, needs []access.Need) error {
 	p := s.policy()
 	now := p.Time
-	if q := s.started.Load(); q != nil {
-		now = tokenTime(q.replica, p.Rules, p.Time)
+	if h := s.started.Load(); h != nil {
+		now = tokenTime(h.replica, p.Rules, p.Time)
 	}
 	return authorizeAt(p.Rules, now, creds, needs...)
 }
@@ -130,8 +130,8 @@ func (s *Service) checkPolicy(creds access.Credentials, needs []access.Need) err
 // The persisted policy can be newer after a restart.
 func (s *Service) policy() protection.Policy {
 	persisted := s.self.Protection.Policy()
-	if q := s.started.Load(); q != nil && q.replica.View().Index() >= persisted.Index {
-		return protection.Of(q.replica.View())
+	if h := s.started.Load(); h != nil && h.replica.View().Index() >= persisted.Index {
+		return protection.Of(h.replica.View())
 	}
 	return persisted
 }
@@ -261,8 +261,8 @@ func needOfRead(m *kvoncev1.Read) access.Need {
 // user registered is bound to that user, so the client's secret does not match when it is sent with
 // another user's token. A client that was registered before authentication was enabled needs only
 // its secret.
-func (q *requestHandler) verifier(c transport.Caller) registry.Verifier {
-	view := q.replica.View()
+func (h *requestHandler) verifier(c transport.Caller) registry.Verifier {
+	view := h.replica.View()
 	u, ok := view.Access().UserOf(c.Credentials, view.Time())
 	if !ok {
 		return c.Verifier

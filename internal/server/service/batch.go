@@ -62,7 +62,7 @@ func isDeniedBatch(c *fsm.Command, err error) bool {
 }
 
 // respondToBatch gives each message the response that it would have had as a single call.
-func (q *requestHandler) respondToBatch(creds access.Credentials, r *fsm.Result) *kvoncev1.Response {
+func (h *requestHandler) respondToBatch(creds access.Credentials, r *fsm.Result) *kvoncev1.Response {
 	a, err := r.Response()
 	if err != nil {
 		return responseTo(r)
@@ -76,7 +76,7 @@ func (q *requestHandler) respondToBatch(creds access.Credentials, r *fsm.Result)
 		}
 		one := fsm.Result{Decision: r.Decision, Time: r.Time}
 		one.Bytes = encoded
-		q.respondInto(out, creds, &one)
+		h.respondInto(out, creds, &one)
 		if out.Code != kvoncev1.Code_OK && out.Code != kvoncev1.Code_ANSWER_GONE {
 			out.Outcome = kvoncev1.Outcome_NOT_APPLIED
 		}

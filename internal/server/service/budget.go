@@ -44,11 +44,11 @@ func (s *Service) Budgets() *budget.Node { return s.budgets }
 
 // identify returns the user of an authenticated caller.
 func (s *Service) identify(c access.Credentials) (budget.User, bool) {
-	q := s.started.Load()
-	if q == nil || (c.Token == "" && c.Name == "") {
+	h := s.started.Load()
+	if h == nil || (c.Token == "" && c.Name == "") {
 		return budget.User{}, false
 	}
-	view := q.replica.View()
+	view := h.replica.View()
 	u, ok := view.Access().UserOf(c, view.Time())
 	if !ok {
 		return budget.User{}, false
@@ -57,26 +57,26 @@ func (s *Service) identify(c access.Credentials) (budget.User, bool) {
 }
 
 // take charges a request to its caller, and returns the account and the amount.
-func (q *requestHandler) take(creds access.Credentials, r *kvoncev1.Request) (budget.Account, int64, error) {
-	user := q.budgets.UserOf(creds)
+func (h *requestHandler) take(creds access.Credentials, r *kvoncev1.Request) (budget.Account, int64, error) {
+	user := h.budgets.UserOf(creds)
 	if r.GetRead() == nil {
-		return q.takeForWrite(user, r)
+		return h.takeForWrite(user, r)
 	}
-	account := q.budgets.Reads.For(user)
+	account := h.budgets.Reads.For(user)
 	if !account.Take(1) {
 		return budget.Account{}, 0, errTooManyReads
 	}
 	return account, 1, nil
 }
 
-func (q *requestHandler) takeForWrite(user budget.User, r *kvoncev1.Request) (budget.Account, int64, error) {
+func (h *requestHandler) takeForWrite(user budget.User, r *kvoncev1.Request) (budget.Account, int64, error) {
 	// The result of a write is never dropped for lack of node memory, so the limit applies here.
 	control := isControl(r)
-	if !control && !q.budgets.ResponseBytes.For(user).MayIncur() {
+	if !control && !h.budgets.ResponseBytes.For(user).MayIncur() {
 		return budget.Account{}, 0, errTooManyUnread
 	}
 	user.Control = control
-	account := q.budgets.WriteBytes.For(user)
+	account := h.budgets.WriteBytes.For(user)
 	size := chargedBytes(r)
 	if !account.Take(size) {
 		return budget.Account{}, 0, errTooManyWrites
@@ -96,8 +96,8 @@ func chargedBytes(r *kvoncev1.Request) int64 {
 
 // takeShare charges a request to its caller until the returned reply function is called. If the
 // request does not fit, it returns an error and the unchanged function.
-func (q *requestHandler) takeShare(creds access.Credentials, r *kvoncev1.Request, reply replyFunc) (replyFunc, error) {
-	account, size, err := q.take(creds, r)
+func (h *requestHandler) takeShare(creds access.Credentials, r *kvoncev1.Request, reply replyFunc) (replyFunc, error) {
+	account, size, err := h.take(creds, r)
 	if err != nil {
 		return reply, err
 	}

@@ -9,21 +9,21 @@ import (
 )
 
 // cancel handles a client's request to make the outcome of one of its writes final.
-func (q *requestHandler) cancel(caller transport.Caller, m *kvoncev1.Cancel, reply replyFunc) error {
+func (h *requestHandler) cancel(caller transport.Caller, m *kvoncev1.Cancel, reply replyFunc) error {
 	write, _, err := requestOf(m)
 	if err != nil {
 		return err
 	}
-	if err := q.admitClient(caller.Credentials); err != nil {
+	if err := h.admitClient(caller.Credentials); err != nil {
 		return err
 	}
-	q.replica.Propose(replica.Proposal{
-		Caller:   q.queuedAs(caller),
+	h.replica.Propose(replica.Proposal{
+		Caller:   h.queuedAs(caller),
 		Client:   caller.ClientID,
-		Verifier: q.verifier(caller),
+		Verifier: h.verifier(caller),
 		Request:  cancellationOf(&write),
 		Size:     cancellationBytes,
-		Waiter:   &responder{q, caller.Credentials, reply},
+		Waiter:   &responder{h, caller.Credentials, reply},
 	})
 	return nil
 }
@@ -43,8 +43,8 @@ func cancellationOf(write *fsm.Request) *fsm.Request {
 // and then replies with the given rejection. A rejection outside the log could not be final, because
 // another attempt may be in flight. The cancellation returns the stored response if the write has
 // run, and otherwise ensures that it never does.
-func (q *requestHandler) rejectByCancelling(rejection *kvoncev1.Response, write replica.Proposal, reply replyFunc) {
-	q.replica.Propose(replica.Proposal{
+func (h *requestHandler) rejectByCancelling(rejection *kvoncev1.Response, write replica.Proposal, reply replyFunc) {
+	h.replica.Propose(replica.Proposal{
 		Caller:   write.Caller,
 		Client:   write.Client,
 		Verifier: write.Verifier,

@@ -21,20 +21,20 @@ import (
 const maxListed = 1000
 
 // Welcome implements transport.Backend.
-func (s *Service) Welcome(h *kvoncev1.Hello) *kvoncev1.Welcome {
+func (s *Service) Welcome(hello *kvoncev1.Hello) *kvoncev1.Welcome {
 	w := &kvoncev1.Welcome{Code: kvoncev1.Code_OK, ClusterName: s.self.ClusterName, NodeId: s.self.ID, Forwards: true}
-	q := s.started.Load()
-	if q == nil {
+	h := s.started.Load()
+	if h == nil {
 		return w
 	}
-	w.Leader = q.replica.Leader()
-	view := q.replica.View()
+	w.Leader = h.replica.Leader()
+	view := h.replica.View()
 	if !view.Initialized() {
 		return w
 	}
 	clusterID := view.ClusterID()
 	w.Incarnation = clusterID[:]
-	if want := h.GetIncarnation(); len(want) > 0 && string(want) != string(clusterID[:]) {
+	if want := hello.GetIncarnation(); len(want) > 0 && string(want) != string(clusterID[:]) {
 		w.Code = kvoncev1.Code_WRONG_CLUSTER
 		// The length of the requested cluster ID was validated earlier.
 		if last, ok := view.Replaces(fsm.ID(want)); ok {
@@ -81,8 +81,8 @@ var errNotReady = status.Error(codes.Unavailable, replica.ErrNotReady.Error())
 // loadedReplica returns the replica once the cluster is founded and the replica has replayed the log
 // entries that were written before this node joined. Until then it returns nil.
 func (s *Service) loadedReplica() *replica.Replica {
-	if q := s.started.Load(); q != nil && q.replica.Founded() && q.replica.HasJoined() {
-		return q.replica
+	if h := s.started.Load(); h != nil && h.replica.Founded() && h.replica.HasJoined() {
+		return h.replica
 	}
 	return nil
 }

@@ -13,12 +13,12 @@ import (
 // FromOperator reports whether a request may use a spare connection. The operate permission is not
 // enough, because applications have it too if they run as root or without authentication.
 func (s *Service) FromOperator(c transport.Caller, r *kvoncev1.Request) bool {
-	q := s.started.Load()
-	if q == nil {
+	h := s.started.Load()
+	if h == nil {
 		return false
 	}
-	view := q.replica.View()
-	if authorize(q.replica, view, c.Credentials, access.Need{Permission: access.Operate}) != nil {
+	view := h.replica.View()
+	if authorize(h.replica, view, c.Credentials, access.Need{Permission: access.Operate}) != nil {
 		return false
 	}
 	if m := r.GetRegister(); m != nil {

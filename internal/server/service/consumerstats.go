@@ -21,12 +21,12 @@ type ConsumerStats struct {
 // ConsumerStats returns the per-consumer statistics. Metrics may be public while consumer names are
 // not, so a caller without the monitor permission gets only the totals.
 func (s *Service) ConsumerStats(ctx context.Context) (stats ConsumerStats) {
-	q := s.started.Load()
-	if q == nil {
+	h := s.started.Load()
+	if h == nil {
 		return stats
 	}
-	stats.Backlogs, stats.OtherBacklog = q.backlogs.read(q.replica.View)
-	stats.Calls, stats.OtherCalls = q.consumerCalls.read()
+	stats.Backlogs, stats.OtherBacklog = h.backlogs.read(h.replica.View)
+	stats.Calls, stats.OtherCalls = h.consumerCalls.read()
 	if s.authorizeCluster(ctx, access.Monitor) != nil {
 		return stats.withoutNames()
 	}

@@ -15,45 +15,45 @@ const maxLockValueOnFullDisk = 1 << 10
 
 // proposeIfSpace proposes a command unless it adds data while the disks are full, or too few
 // voters have their files. A rejection goes to the reply function instead of the proposal's waiter.
-func (q *requestHandler) proposeIfSpace(command *fsm.Command, proposal replica.Proposal, reply replyFunc) {
-	diskFull := q.disks.ClusterFull()
-	filesLost := q.disks.ClusterFilesLost()
+func (h *requestHandler) proposeIfSpace(command *fsm.Command, proposal replica.Proposal, reply replyFunc) {
+	diskFull := h.disks.ClusterFull()
+	filesLost := h.disks.ClusterFilesLost()
 	switch {
 	case filesLost != nil && !continuesWithoutFiles(command):
-		reply(q.rejection(filesLost))
+		reply(h.rejection(filesLost))
 	case diskFull != nil && addsData(command):
-		q.handleGrowthOnFullDisk(diskFull, command, proposal, reply)
+		h.handleGrowthOnFullDisk(diskFull, command, proposal, reply)
 	default:
-		q.replica.Propose(proposal)
+		h.replica.Propose(proposal)
 	}
 }
 
 // handleGrowthOnFullDisk rejects a command that adds data, unless it delivers a known message.
-func (q *requestHandler) handleGrowthOnFullDisk(
+func (h *requestHandler) handleGrowthOnFullDisk(
 	diskFull error, command *fsm.Command, proposal replica.Proposal, reply replyFunc,
 ) {
 	isUnregistered := proposal.Request == nil
 	switch {
 	case command.Kind == fsm.ProcessBatch:
 		// The whole batch is rejected. Duplicates in it succeed when the client sends them singly.
-		q.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL), proposal, reply)
+		h.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL), proposal, reply)
 	case command.Kind == fsm.ImportItems && isUnregistered:
 		// An operator must see this, so the outcome stays NOT_APPLIED, which the client does not retry.
-		q.budgets.Disk.Add(1)
+		h.budgets.Disk.Add(1)
 		reply(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL))
 	case command.Inbox == nil:
-		q.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_KEY_SPACE_FULL), proposal, reply)
+		h.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_KEY_SPACE_FULL), proposal, reply)
 	default:
 		// Use a goroutine, because the lookup may wait for the archive.
-		go q.proposeIfKnown(diskFull, command.Inbox, proposal, reply)
+		go h.proposeIfKnown(diskFull, command.Inbox, proposal, reply)
 	}
 }
 
 // proposeIfKnown proposes the delivery of a message only if the message is a duplicate or has been
 // begun.
-func (q *requestHandler) proposeIfKnown(diskFull error, call *inbox.Call, proposal replica.Proposal, reply replyFunc) {
+func (h *requestHandler) proposeIfKnown(diskFull error, call *inbox.Call, proposal replica.Proposal, reply replyFunc) {
 	var recorded, deadLettered bool
-	err := q.replica.ReadArchive(q.replica.View(), func(view *fsm.State) error {
+	err := h.replica.ReadArchive(h.replica.View(), func(view *fsm.State) error {
 		_, recorded = view.Inbox().Get(call.Key)
 		letter, ok := view.Inbox().DeadLetter(call.Key, call.Fingerprint)
 		deadLettered = ok && !letter.Retried
@@ -61,11 +61,11 @@ func (q *requestHandler) proposeIfKnown(diskFull error, call *inbox.Call, propos
 	})
 	switch {
 	case err != nil:
-		reply(q.rejection(err))
+		reply(h.rejection(err))
 	case recorded || deadLettered:
-		q.replica.Propose(proposal)
+		h.replica.Propose(proposal)
 	default:
-		q.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL), proposal, reply)
+		h.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL), proposal, reply)
 	}
 }
 
@@ -76,19 +76,19 @@ func diskFullResponse(full error, code kvoncev1.Code) *kvoncev1.Response {
 
 // rejectGrowth rejects a proposal with the given response. A registered client's write is cancelled,
 // because an unresolved sequence number would hold back the client's later deletes and completions.
-func (q *requestHandler) rejectGrowth(rejection *kvoncev1.Response, proposal replica.Proposal, reply replyFunc) {
+func (h *requestHandler) rejectGrowth(rejection *kvoncev1.Response, proposal replica.Proposal, reply replyFunc) {
 	counted := func(rejection *kvoncev1.Response) {
-		q.budgets.Disk.Add(1)
+		h.budgets.Disk.Add(1)
 		reply(rejection)
 	}
 	if proposal.Request != nil {
-		q.rejectByCancelling(rejection, proposal, counted)
+		h.rejectByCancelling(rejection, proposal, counted)
 		return
 	}
 	if rejection.Code == kvoncev1.Code_INBOX_FULL {
 		rejection.Outcome = kvoncev1.Outcome_REFUSED // another attempt with the same key may still take effect
 	}
-	rejection.ClusterTimeMs = q.replica.View().Time()
+	rejection.ClusterTimeMs = h.replica.View().Time()
 	counted(rejection)
 }
 

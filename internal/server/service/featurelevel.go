@@ -24,25 +24,25 @@ func (e *levelError) Error() string {
 }
 
 // checkLevel returns a levelError if the view is below the given feature level.
-func (q *requestHandler) checkLevel(view *fsm.State, needs uint64) error {
+func (h *requestHandler) checkLevel(view *fsm.State, needs uint64) error {
 	if view.Level() >= needs {
 		return nil
 	}
-	return &levelError{needs: needs, has: view.Level(), pending: q.replica.MayUpgradeLevel(view)}
+	return &levelError{needs: needs, has: view.Level(), pending: h.replica.MayUpgradeLevel(view)}
 }
 
 // checkLevelOf returns a levelError if the view is below the feature level that a command requires.
-func (q *requestHandler) checkLevelOf(view *fsm.State, c *fsm.Command) error {
+func (h *requestHandler) checkLevelOf(view *fsm.State, c *fsm.Command) error {
 	if view.Level() == fsm.FeatureLevel {
 		return nil // This saves decoding the calls of a batch.
 	}
-	return q.checkLevel(view, c.Level())
+	return h.checkLevel(view, c.Level())
 }
 
 // asRetryableDuringStartup makes clients wait for a feature level that a new cluster is about to
 // reach. A program that starts together with its cluster would otherwise fail its first write.
-func (q *requestHandler) asRetryableDuringStartup(tooLow error) error {
-	if !q.replica.AwaitsLevel() {
+func (h *requestHandler) asRetryableDuringStartup(tooLow error) error {
+	if !h.replica.AwaitsLevel() {
 		return tooLow
 	}
 	return fmt.Errorf("the cluster is about to raise its feature level: %w", replica.ErrNotReady)
@@ -51,7 +51,7 @@ func (q *requestHandler) asRetryableDuringStartup(tooLow error) error {
 // clarifyLevelError returns the leader's response to a forwarded command. A leader that runs an
 // older release rejects an unknown command as invalid. If the real cause is the feature level,
 // clarifyLevelError replaces the response with a feature level error.
-func (q *requestHandler) clarifyLevelError(out *kvoncev1.Response, m *kvoncev1.Command) *kvoncev1.Response {
+func (h *requestHandler) clarifyLevelError(out *kvoncev1.Response, m *kvoncev1.Command) *kvoncev1.Response {
 	if out.GetCode() != kvoncev1.Code_INVALID_ARGUMENT {
 		return out
 	}
@@ -59,7 +59,7 @@ func (q *requestHandler) clarifyLevelError(out *kvoncev1.Response, m *kvoncev1.C
 	if err != nil {
 		return out
 	}
-	if err := q.checkLevelOf(q.replica.View(), &c); err != nil {
+	if err := h.checkLevelOf(h.replica.View(), &c); err != nil {
 		return responseToError(err)
 	}
 	return out

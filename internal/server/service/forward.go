@@ -14,35 +14,35 @@ import (
 // and forwards other requests to the leader at most once. If a forwarded request gets no response,
 // its outcome is unknown and it is not resent.
 func (s *Service) Call(ctx context.Context, r *kvoncev1.Request) *kvoncev1.Response {
-	q, creds := s.started.Load(), transport.CredentialsOf(ctx)
+	h, creds := s.started.Load(), transport.CredentialsOf(ctx)
 	if spanContext := tracecontext.Of(ctx); spanContext != nil {
 		r.Trace = spanContext
 	}
 	switch {
-	case q == nil:
+	case h == nil:
 		return responseToError(replica.ErrNotReady)
-	case q.replica.Closed():
+	case h.replica.Closed():
 		return responseToError(replica.ErrShuttingDown)
-	case r.GetRead() == nil && q.replica.Leads() != nil:
-		return q.callLeader(ctx, transport.Caller{Credentials: creds}, r)
+	case r.GetRead() == nil && h.replica.Leads() != nil:
+		return h.callLeader(ctx, transport.Caller{Credentials: creds}, r)
 	}
-	return await(ctx, func(reply replyFunc) { q.handle(transport.Caller{Credentials: creds}, r, reply) })
+	return await(ctx, func(reply replyFunc) { h.handle(transport.Caller{Credentials: creds}, r, reply) })
 }
 
 // callLeader forwards a request to the leader's Raft port, where the leader trusts the caller
 // identity that this node sends.
-func (q *requestHandler) callLeader(ctx context.Context, c transport.Caller, r *kvoncev1.Request) *kvoncev1.Response {
-	out := forward(ctx, q.leaderForRequests(), q.remotes.CallFor, callFor(c, r))
-	return q.clarifyLevelError(out, cmp.Or(r.GetUnregistered(), r.GetWrite().GetCommand()))
+func (h *requestHandler) callLeader(ctx context.Context, c transport.Caller, r *kvoncev1.Request) *kvoncev1.Response {
+	out := forward(ctx, h.leaderForRequests(), h.remotes.CallFor, callFor(c, r))
+	return h.clarifyLevelError(out, cmp.Or(r.GetUnregistered(), r.GetWrite().GetCommand()))
 }
 
 // leaderForRequests returns the node to which requests are forwarded, or "" if there is none. A leader
 // of an older release would execute them even below fsm.MinServingLevel.
-func (q *requestHandler) leaderForRequests() string {
-	if !q.replica.View().CanServe() {
+func (h *requestHandler) leaderForRequests() string {
+	if !h.replica.View().CanServe() {
 		return ""
 	}
-	return q.replica.OtherLeader()
+	return h.replica.OtherLeader()
 }
 
 // callFor adds the caller's identity to a request. forwardedCaller extracts it again.

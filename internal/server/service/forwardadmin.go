@@ -16,11 +16,11 @@ type forwardedKey struct{}
 
 // leaderToForwardTo returns the leader's ID if this node must forward a cluster change, or else "".
 func (s *Service) leaderToForwardTo(ctx context.Context, requested bool) string {
-	q := s.started.Load()
-	if !requested || q == nil || ctx.Value(forwardedKey{}) != nil {
+	h := s.started.Load()
+	if !requested || h == nil || ctx.Value(forwardedKey{}) != nil {
 		return ""
 	}
-	leader := q.replica.OtherLeader()
+	leader := h.replica.OtherLeader()
 	return leader
 }
 

@@ -28,14 +28,14 @@ func isSmallRead(m *kvoncev1.Read) bool {
 // queryLeaderIfLate also sends a linearizable read to the leader, unless the returned function is called
 // soon with the local response. The first response is used, except that the leader's errors are
 // ignored. A lock holder must keep reading its key, even through a follower that is far behind.
-func (q *requestHandler) queryLeaderIfLate(
+func (h *requestHandler) queryLeaderIfLate(
 	creds access.Credentials, m *kvoncev1.Read, reply replyFunc,
 ) replyFunc {
 	var replied atomic.Bool
 	ctx, cancel := context.WithCancel(context.Background())
 	late := time.AfterFunc(localReadPatience, func() {
 		r := &kvoncev1.Request{Kind: &kvoncev1.Request_Read{Read: m}}
-		out := q.callLeader(ctx, transport.Caller{Credentials: creds}, r)
+		out := h.callLeader(ctx, transport.Caller{Credentials: creds}, r)
 		if out.GetCode() == kvoncev1.Code_OK && !replied.Swap(true) {
 			reply(out)
 		}

@@ -39,32 +39,32 @@ type leaderLink struct {
 // forwardingTarget returns the leader to which a request from the client port must be forwarded, or
 // "" if this node handles it. A follower forwards only if the client asks for it. The leader never
 // forwards such a request again, so it takes at most one hop.
-func (q *requestHandler) forwardingTarget(r *kvoncev1.Request) string {
+func (h *requestHandler) forwardingTarget(r *kvoncev1.Request) string {
 	if !r.GetForward() || r.GetRead() != nil {
 		return ""
 	}
-	isLeader := q.replica.Leads() == nil
-	if isLeader || q.replica.Closed() {
+	isLeader := h.replica.Leads() == nil
+	if isLeader || h.replica.Closed() {
 		return ""
 	}
-	return q.leaderForRequests()
+	return h.leaderForRequests()
 }
 
 // forwardInOrder charges a request to its caller on this node too, and queues it for the leader.
-func (q *requestHandler) forwardInOrder(leader string, c transport.Caller, r *kvoncev1.Request, reply replyFunc) {
-	reply, err := q.takeShare(c.Credentials, r, reply)
+func (h *requestHandler) forwardInOrder(leader string, c transport.Caller, r *kvoncev1.Request, reply replyFunc) {
+	reply, err := h.takeShare(c.Credentials, r, reply)
 	if err != nil {
-		reply(q.rejection(err))
+		reply(h.rejection(err))
 		return
 	}
-	m, cluster := callFor(c, r), q.replica.View().ClusterID()
+	m, cluster := callFor(c, r), h.replica.View().ClusterID()
 	m.Incarnation = cluster[:]
-	q.linkTo(leader).Send(m, func(out *kvoncev1.Response, err error) {
+	h.linkTo(leader).Send(m, func(out *kvoncev1.Response, err error) {
 		if err != nil {
-			reply(q.rejection(forwardingError(err)))
+			reply(h.rejection(forwardingError(err)))
 			return
 		}
-		q.leaderLink.forwarded.Add(1)
+		h.leaderLink.forwarded.Add(1)
 		if out.GetOutcome() != kvoncev1.Outcome_REFUSED {
 			out.Leader = &kvoncev1.Leader{NodeId: leader} // This node may not have applied the request yet.
 		}
@@ -88,8 +88,8 @@ func forwardingError(err error) error {
 }
 
 // linkTo returns the link to a leader, and opens it if necessary.
-func (q *requestHandler) linkTo(leader string) *forwarding.Link {
-	l := &q.leaderLink
+func (h *requestHandler) linkTo(leader string) *forwarding.Link {
+	l := &h.leaderLink
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.link != nil {
@@ -100,10 +100,10 @@ func (q *requestHandler) linkTo(leader string) *forwarding.Link {
 	}
 	ctx, fail := context.WithCancelCause(context.Background())
 	link := forwarding.NewLink(ctx)
-	current, retire := q.replica.UntilNextLeader(context.Background())
+	current, retire := h.replica.UntilNextLeader(context.Background())
 	stop := context.AfterFunc(current, func() { time.AfterFunc(formerLeaderGrace, func() { fail(errLeaderChanged) }) })
 	go func() {
-		link.Run(func(ctx context.Context) (forwarding.Stream, error) { return q.remotes.OpenForwarding(ctx, leader) })
+		link.Run(func(ctx context.Context) (forwarding.Stream, error) { return h.remotes.OpenForwarding(ctx, leader) })
 		stop()
 		retire()
 	}()
@@ -123,7 +123,7 @@ func (p *peer) Requests(stream kvoncev1.Forwarding_RequestsServer) error {
 
 // Start implements forwarding.Handler.
 func (p *peer) Start(m *kvoncev1.CallForRequest, reply replyFunc) {
-	q, err := p.handlerFor(m.GetIncarnation())
+	h, err := p.handlerFor(m.GetIncarnation())
 	if err != nil {
 		reply(responseToError(fmt.Errorf("%w: %s", replica.ErrNotReady, status.Convert(err).Message())))
 		return
@@ -132,7 +132,7 @@ func (p *peer) Start(m *kvoncev1.CallForRequest, reply replyFunc) {
 		reply(responseToError(invalid("request", "is missing")))
 		return
 	}
-	p.service.startHere(q, forwardedCaller(m), m.GetRequest(), reply)
+	p.service.startHere(h, forwardedCaller(m), m.GetRequest(), reply)
 }
 
 // Account implements forwarding.Handler.

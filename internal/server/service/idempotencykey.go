@@ -22,54 +22,54 @@ import (
 // a full inbox, has the outcome REFUSED, because a later attempt may still take effect.
 func (s *Service) Process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
 	r.Caller, r.Trace = callerTo(transport.CredentialsOf(ctx)), tracecontext.Of(ctx)
-	return s.retry(ctx, func(ctx context.Context, q *requestHandler) *kvoncev1.Response {
-		return q.processOrForward(ctx, r)
+	return s.retry(ctx, func(ctx context.Context, h *requestHandler) *kvoncev1.Response {
+		return h.processOrForward(ctx, r)
 	})
 }
 
-func (q *requestHandler) processOrForward(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
-	if q.replica.Leads() == nil {
-		return q.process(ctx, r)
+func (h *requestHandler) processOrForward(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+	if h.replica.Leads() == nil {
+		return h.process(ctx, r)
 	}
 	// Stop waiting when the leader changes, because a frozen leader would never respond.
-	ctx, cancel := q.replica.UntilNextLeader(ctx)
+	ctx, cancel := h.replica.UntilNextLeader(ctx)
 	defer cancel()
-	out := forward(ctx, q.leaderForRequests(), q.remotes.Process, r)
-	return q.clarifyLevelError(out, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: r.GetCall()}})
+	out := forward(ctx, h.leaderForRequests(), h.remotes.Process, r)
+	return h.clarifyLevelError(out, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: r.GetCall()}})
 }
 
 // process executes a write with an Idempotency-Key on this node. It rejects the write if this node
 // is not the leader.
-func (q *requestHandler) process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
+func (h *requestHandler) process(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) *kvoncev1.Response {
 	// Audit only the transaction; the consumer name is internal.
 	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: r.GetCall().GetProcess().GetTxn()}}
 	auditRequest := &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: command}}
 	return await(ctx, func(reply replyFunc) {
 		creds := credentialsFrom(r.GetCaller())
-		reply = q.audited(transport.Caller{Credentials: creds}, auditRequest, reply)
-		reply, err := q.takeShare(creds, auditRequest, q.traced("write", &r.Trace, q.timed("write", reply)))
+		reply = h.audited(transport.Caller{Credentials: creds}, auditRequest, reply)
+		reply, err := h.takeShare(creds, auditRequest, h.traced("write", &r.Trace, h.timed("write", reply)))
 		if err != nil {
-			reply(q.rejection(err))
+			reply(h.rejection(err))
 			return
 		}
-		q.startIdempotent(r, reply)
+		h.startIdempotent(r, reply)
 	})
 }
 
-func (q *requestHandler) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply replyFunc) {
-	command, err := q.idempotentCommand(r)
+func (h *requestHandler) startIdempotent(r *kvoncev1.ProcessKeyedRequest, reply replyFunc) {
+	command, err := h.idempotentCommand(r)
 	if err == nil {
-		err = q.proposeIdempotent(r, &command, reply)
+		err = h.proposeIdempotent(r, &command, reply)
 	}
 	if err != nil {
-		reply(q.rejection(err))
+		reply(h.rejection(err))
 	}
 }
 
 // proposeIdempotent proposes the command built for a write with an Idempotency-Key.
-func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply replyFunc) error {
+func (h *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command, reply replyFunc) error {
 	caller := transport.Caller{Credentials: credentialsFrom(r.GetCaller())}
-	return q.proposeUnregistered(caller, command, r.GetTrace(), func(out *kvoncev1.Response) {
+	return h.proposeUnregistered(caller, command, r.GetTrace(), func(out *kvoncev1.Response) {
 		if out.Outcome == kvoncev1.Outcome_NOT_APPLIED && out.GetCommand().GetInbox() == nil {
 			out.Outcome = kvoncev1.Outcome_REFUSED // the failure was not recorded, so a retry may succeed
 		}
@@ -78,8 +78,8 @@ func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, comm
 			return
 		}
 		go func() { // Use a goroutine, so that other replies do not wait for the archive read.
-			if q.commandIsOutdated(r, command) {
-				q.startIdempotent(r, reply)
+			if h.commandIsOutdated(r, command) {
+				h.startIdempotent(r, reply)
 			} else {
 				reply(out)
 			}
@@ -90,15 +90,15 @@ func (q *requestHandler) proposeIdempotent(r *kvoncev1.ProcessKeyedRequest, comm
 // commandIsOutdated reports whether a write with an Idempotency-Key would now produce a different
 // command. The command changes if authentication was enabled or disabled, which moves the key to a
 // different namespace.
-func (q *requestHandler) commandIsOutdated(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) bool {
-	current, err := q.idempotentCommand(r)
+func (h *requestHandler) commandIsOutdated(r *kvoncev1.ProcessKeyedRequest, command *fsm.Command) bool {
+	current, err := h.idempotentCommand(r)
 	return err == nil && !bytes.Equal(current.Encode(), command.Encode())
 }
 
 // idempotentCommand builds the command for a write with an Idempotency-Key from the current state.
 // It may read the archive.
-func (q *requestHandler) idempotentCommand(r *kvoncev1.ProcessKeyedRequest) (c fsm.Command, err error) {
-	err = q.replica.ReadArchive(q.replica.View(), func(view *fsm.State) (err error) {
+func (h *requestHandler) idempotentCommand(r *kvoncev1.ProcessKeyedRequest) (c fsm.Command, err error) {
+	err = h.replica.ReadArchive(h.replica.View(), func(view *fsm.State) (err error) {
 		c, err = idempotentCommand(r, view)
 		return err
 	})

@@ -158,11 +158,11 @@ func inboxResultTo(a *inbox.Response) *kvoncev1.InboxResult {
 // worker's next call must respect them. Workers cannot look up these values, because they may lack
 // permission to read the status or the settings. Without the level, the clients of 0.10.0 would
 // behave as at level 2.
-func (q *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
+func (h *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
 	if r == nil {
 		return
 	}
-	view, status := q.replica.View(), r.GetStatus()
+	view, status := h.replica.View(), r.GetStatus()
 	r.FeatureLevel = uint32(view.Level())
 	if status == kvoncev1.InboxResult_GRANTED || status == kvoncev1.InboxResult_COMPARE_FAILED || r.GetWantsPayload() {
 		r.PayloadLimit = new(view.Settings()[fsm.InboxPayloadBytes])

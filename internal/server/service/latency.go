@@ -40,14 +40,14 @@ func (t *latencyHistogram) series(method string, code kvoncev1.Code) prometheus.
 
 // timed wraps the reply function so that the request's latency is recorded. The messages of a batch
 // also count as single calls, so that their metrics do not depend on how a client has grouped them.
-func (q *requestHandler) timed(method string, reply replyFunc) replyFunc {
+func (h *requestHandler) timed(method string, reply replyFunc) replyFunc {
 	began := time.Now()
 	return func(out *kvoncev1.Response) {
 		seconds := time.Since(began).Seconds()
-		q.latency.series(method, out.GetCode()).Observe(seconds)
+		h.latency.series(method, out.GetCode()).Observe(seconds)
 		for _, message := range out.GetBatch() {
 			if message.GetCode() != kvoncev1.Code_NOT_RUN {
-				q.latency.series("message", message.GetCode()).Observe(seconds)
+				h.latency.series("message", message.GetCode()).Observe(seconds)
 			}
 		}
 		reply(out)
@@ -55,14 +55,14 @@ func (q *requestHandler) timed(method string, reply replyFunc) replyFunc {
 }
 
 // writeLatencies returns this node's latency histogram for successful writes and inbox calls.
-func (q *requestHandler) writeLatencies() *kvoncev1.Times {
+func (h *requestHandler) writeLatencies() *kvoncev1.Times {
 	out := &kvoncev1.Times{AtMost: make([]*kvoncev1.TimeBound, len(latencyBuckets))}
 	for i, bound := range latencyBuckets {
 		out.AtMost[i] = &kvoncev1.TimeBound{Seconds: bound}
 	}
 	for _, method := range []string{"write", "message"} {
 		var m dto.Metric
-		_ = q.latency.ok[method].(prometheus.Histogram).Write(&m) // cannot fail for a histogram
+		_ = h.latency.ok[method].(prometheus.Histogram).Write(&m) // cannot fail for a histogram
 		out.Count += m.GetHistogram().GetSampleCount()
 		for i, b := range m.GetHistogram().GetBucket() {
 			out.AtMost[i].Count += b.GetCumulativeCount()
@@ -110,8 +110,8 @@ func (latencyCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (t latencyCollector) Collect(ch chan<- prometheus.Metric) {
-	if q := t.service.started.Load(); q != nil {
-		q.latency.Collect(ch)
-		q.replica.Collect(ch)
+	if h := t.service.started.Load(); h != nil {
+		h.latency.Collect(ch)
+		h.replica.Collect(ch)
 	}
 }

@@ -29,10 +29,10 @@ func (s *Service) Survey(ctx context.Context, self *kvoncev1.StatusResponse) []*
 	return all
 }
 
-func (q *requestHandler) pollMember(ctx context.Context, m *kvoncev1.Member) *kvoncev1.StatusResponse {
+func (h *requestHandler) pollMember(ctx context.Context, m *kvoncev1.Member) *kvoncev1.StatusResponse {
 	ctx, cancel := context.WithTimeout(ctx, memberStatusTimeout)
 	defer cancel()
-	return memberStatus(ctx, q.remotes, m)
+	return memberStatus(ctx, h.remotes, m)
 }
 
 func memberStatus(ctx context.Context, remotes Remotes, m *kvoncev1.Member) *kvoncev1.StatusResponse {

@@ -24,11 +24,11 @@ type peer struct {
 
 // ReadIndex implements the Peer service.
 func (p *peer) ReadIndex(ctx context.Context, r *kvoncev1.ReadIndexRequest) (*kvoncev1.ReadIndexResponse, error) {
-	q, err := p.handlerFor(r.GetIncarnation())
+	h, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
-	index, err := q.replica.ReadIndex(ctx)
+	index, err := h.replica.ReadIndex(ctx)
 	switch {
 	case errors.Is(err, replica.ErrNotLeader):
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
@@ -40,22 +40,22 @@ func (p *peer) ReadIndex(ctx context.Context, r *kvoncev1.ReadIndexRequest) (*kv
 
 // Digest implements the Peer service.
 func (p *peer) Digest(_ context.Context, r *kvoncev1.DigestRequest) (*kvoncev1.DigestResponse, error) {
-	q, err := p.handlerFor(r.GetIncarnation())
+	h, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
-	sum, known := q.replica.Digest(r.GetIndex(), r.GetAlarm())
+	sum, known := h.replica.Digest(r.GetIndex(), r.GetAlarm())
 	return &kvoncev1.DigestResponse{Known: known, Sum: sum, Scheme: fsm.DigestScheme}, nil
 }
 
 // SendArchive implements the Peer service. It leaves the cluster ID check to the replica, because a
 // joining node has no cluster ID until it installs the snapshot.
 func (p *peer) SendArchive(_ context.Context, r *kvoncev1.SendArchiveRequest) (*kvoncev1.SendArchiveResponse, error) {
-	q := p.service.started.Load()
-	if q == nil {
+	h := p.service.started.Load()
+	if h == nil {
 		return nil, errNotReady
 	}
-	progress, err := q.replica.ReceiveArchive(r.GetChunk())
+	progress, err := h.replica.ReceiveArchive(r.GetChunk())
 	if err != nil {
 		return nil, status.Error(codes.Aborted, err.Error())
 	}
@@ -64,21 +64,21 @@ func (p *peer) SendArchive(_ context.Context, r *kvoncev1.SendArchiveRequest) (*
 
 // Clock implements the Peer service.
 func (p *peer) Clock(_ context.Context, r *kvoncev1.ClockRequest) (*kvoncev1.ClockResponse, error) {
-	q, err := p.handlerFor(r.GetIncarnation())
+	h, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
-	wall, confirmed := q.replica.Clock()
+	wall, confirmed := h.replica.Clock()
 	return &kvoncev1.ClockResponse{WallMs: wall.UnixMilli(), Confirmed: confirmed}, nil
 }
 
 // Succession implements the Peer service.
 func (p *peer) Succession(ctx context.Context, r *kvoncev1.SuccessionRequest) (*kvoncev1.SuccessionResponse, error) {
-	q, err := p.handlerFor(r.GetIncarnation())
+	h, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
-	return q.replica.Succession(ctx, r.GetLeaderId(), r.GetTerm()), nil
+	return h.replica.Succession(ctx, r.GetLeaderId(), r.GetTerm()), nil
 }
 
 // Status implements the Peer service.
@@ -91,34 +91,34 @@ func (p *peer) Status(_ context.Context, r *kvoncev1.PeerStatusRequest) (*kvonce
 
 // ProcessKeyed implements the Peer service.
 func (p *peer) ProcessKeyed(ctx context.Context, r *kvoncev1.ProcessKeyedRequest) (*kvoncev1.Response, error) {
-	q, err := p.handlerFor(r.GetIncarnation())
+	h, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
-	return q.process(ctx, r), nil
+	return h.process(ctx, r), nil
 }
 
 // CallFor implements the Peer service.
 func (p *peer) CallFor(ctx context.Context, r *kvoncev1.CallForRequest) (*kvoncev1.Response, error) {
-	q, err := p.handlerFor(r.GetIncarnation())
+	h, err := p.handlerFor(r.GetIncarnation())
 	if err != nil {
 		return nil, err
 	}
 	if r.GetRequest() == nil {
 		return responseToError(invalid("request", "is missing")), nil
 	}
-	return p.service.callHere(ctx, q, forwardedCaller(r), r.GetRequest()), nil
+	return p.service.callHere(ctx, h, forwardedCaller(r), r.GetRequest()), nil
 }
 
 // handlerFor returns the request handler if the node has started and the caller's cluster ID
 // (incarnation) matches the ID of this cluster.
 func (p *peer) handlerFor(clusterID []byte) (*requestHandler, error) {
-	q := p.service.started.Load()
-	if q == nil {
+	h := p.service.started.Load()
+	if h == nil {
 		return nil, errNotReady
 	}
-	if own := q.replica.View().ClusterID(); string(clusterID) != string(own[:]) {
+	if own := h.replica.View().ClusterID(); string(clusterID) != string(own[:]) {
 		return nil, status.Errorf(codes.FailedPrecondition, "cluster ID mismatch: this is cluster %x, not %x", own, clusterID)
 	}
-	return q, nil
+	return h, nil
 }

@@ -18,65 +18,65 @@ var errTooOld = errors.New("this node's state is older than the requested maximu
 
 var errUnknownRead = invalid("read", "is missing or of an unknown kind")
 
-func (q *requestHandler) read(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) error {
+func (h *requestHandler) read(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) error {
 	if m.GetKind() == nil { // Authorizing it first would tell a newer client that it lacks a permission.
 		return errUnknownRead
 	}
 	if m.GetConsistency() == kvoncev1.Consistency_SERIALIZABLE {
-		q.replica.AfterCatchUp(func(err error) {
+		h.replica.AfterCatchUp(func(err error) {
 			if err == nil {
-				err = q.readLocal(creds, m, reply)
+				err = h.readLocal(creds, m, reply)
 			}
 			if unknownToken(creds, err) {
-				go q.readCaughtUp(creds, m, reply)
+				go h.readCaughtUp(creds, m, reply)
 			} else if err != nil {
-				reply(q.rejection(err))
+				reply(h.rejection(err))
 			}
 		})
 		return nil
 	}
-	if isSmallRead(m) && q.replica.Leads() != nil {
-		reply = q.queryLeaderIfLate(creds, m, reply)
+	if isSmallRead(m) && h.replica.Leads() != nil {
+		reply = h.queryLeaderIfLate(creds, m, reply)
 	}
-	q.replica.Read(func(view *fsm.State, err error) {
+	h.replica.Read(func(view *fsm.State, err error) {
 		if err == nil && !view.CanServe() {
 			err = replica.ErrNotReady
 		}
 		if err == nil {
-			err = authorize(q.replica, view, creds, needOfRead(m))
+			err = authorize(h.replica, view, creds, needOfRead(m))
 		}
 		if err != nil {
-			reply(q.rejection(err))
+			reply(h.rejection(err))
 			return
 		}
-		q.respondToRead(view, creds, m, reply)
+		h.respondToRead(view, creds, m, reply)
 	})
 	return nil
 }
 
 // readCaughtUp retries a serializable read once, after catching up with the leader.
-func (q *requestHandler) readCaughtUp(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) {
-	q.catchUp(context.Background())
-	if err := q.readLocal(creds, m, reply); err != nil {
-		reply(q.rejection(err))
+func (h *requestHandler) readCaughtUp(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) {
+	h.catchUp(context.Background())
+	if err := h.readLocal(creds, m, reply); err != nil {
+		reply(h.rejection(err))
 	}
 }
 
 // readLocal serves a read from the local state and reports the state's age. It reads the age before
 // it reads the state, so that the state is never older than the reported age.
-func (q *requestHandler) readLocal(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) error {
-	age, known := q.replica.Age()
+func (h *requestHandler) readLocal(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) error {
+	age, known := h.replica.Age()
 	if limit := time.Duration(m.GetMaxAgeMs()) * time.Millisecond; limit > 0 && (!known || age > limit) {
 		return errTooOld
 	}
-	view := q.replica.View()
+	view := h.replica.View()
 	if !view.CanServe() {
 		return replica.ErrNotReady
 	}
-	if err := authorize(q.replica, view, creds, needOfRead(m)); err != nil {
+	if err := authorize(h.replica, view, creds, needOfRead(m)); err != nil {
 		return err
 	}
-	q.respondToRead(view, creds, m, func(out *kvoncev1.Response) {
+	h.respondToRead(view, creds, m, func(out *kvoncev1.Response) {
 		if r := out.GetRead(); r != nil && known {
 			r.AgeMs = new(uint64(age.Milliseconds()))
 		}
@@ -87,7 +87,7 @@ func (q *requestHandler) readLocal(creds access.Credentials, m *kvoncev1.Read, r
 
 // respondToRead replies to a read without blocking. A read that may have to wait for the archive,
 // or that examines many messages or locks, runs in its own goroutine.
-func (q *requestHandler) respondToRead(view *fsm.State, creds access.Credentials, m *kvoncev1.Read, reply replyFunc) {
+func (h *requestHandler) respondToRead(view *fsm.State, creds access.Credentials, m *kvoncev1.Read, reply replyFunc) {
 	if m.GetClient() != nil || m.GetLocks() != nil {
 		go func() { reply(inspectionResponse(view, creds, m)) }()
 		return
@@ -104,8 +104,8 @@ func (q *requestHandler) respondToRead(view *fsm.State, creds access.Credentials
 	}
 	go func() {
 		var out *kvoncev1.Response
-		if err := q.replica.ReadArchive(view, func(view *fsm.State) error { out = readResponse(view, m); return nil }); err != nil {
-			out = q.rejection(err)
+		if err := h.replica.ReadArchive(view, func(view *fsm.State) error { out = readResponse(view, m); return nil }); err != nil {
+			out = h.rejection(err)
 		}
 		reply(out)
 	}()

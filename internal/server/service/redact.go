@@ -11,11 +11,11 @@ import (
 // caller may read every key that the results came from. The results belong to the transaction of
 // the first delivery, which another user may have sent. The permission check on this caller's
 // request therefore does not cover them.
-func (q *requestHandler) withholdOps(creds access.Credentials, r *fsm.Result, out *kvoncev1.CommandResult) {
+func (h *requestHandler) withholdOps(creds access.Credentials, r *fsm.Result, out *kvoncev1.CommandResult) {
 	if out.GetInbox().GetStatus() != kvoncev1.InboxResult_DUPLICATE || len(out.GetOps()) == 0 {
 		return
 	}
-	view := q.replica.View()
+	view := h.replica.View()
 	if !view.Access().Enabled {
 		return
 	}

@@ -11,37 +11,37 @@ import (
 )
 
 // register handles a request for a new client ID.
-func (q *requestHandler) register(caller transport.Caller, m *kvoncev1.Register, reply replyFunc) error {
+func (h *requestHandler) register(caller transport.Caller, m *kvoncev1.Register, reply replyFunc) error {
 	registration, err := registrationOf(m)
 	if err != nil {
 		return err
 	}
-	if err := q.admitClient(caller.Credentials); err != nil {
+	if err := h.admitClient(caller.Credentials); err != nil {
 		return err
 	}
-	respond := func(result fsm.Result, err error) { reply(q.registerResponse(result, err)) }
-	q.replica.Propose(replica.Proposal{
-		Caller: q.queuedAs(caller),
-		Item:   registrationItem(q.replica.View(), caller.Credentials, registration),
+	respond := func(result fsm.Result, err error) { reply(h.registerResponse(result, err)) }
+	h.replica.Propose(replica.Proposal{
+		Caller: h.queuedAs(caller),
+		Item:   registrationItem(h.replica.View(), caller.Credentials, registration),
 		Size:   registrationBytes,
 		Waiter: replica.ReplyFunc(respond),
 	})
 	return nil
 }
 
-func (q *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Response {
+func (h *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Response {
 	if err != nil {
-		return q.rejection(err)
+		return h.rejection(err)
 	}
 	out := responseTo(&r)
 	if r.Code == registry.Invalid { // The name has already been validated, so the TTL must be invalid.
-		s := q.replica.View().Settings()
+		s := h.replica.View().Settings()
 		out.Message = fmt.Sprintf("the TTL of a client, session or lock must be %d to %d ms "+
 			"(settings client_ttl_min_ms and client_ttl_max_ms)",
 			s[fsm.ClientTTLMin], s[fsm.ClientTTLMax])
 	}
 	if c := r.Client; c != nil {
-		clusterID := q.replica.View().ClusterID()
+		clusterID := h.replica.View().ClusterID()
 		out.Result = &kvoncev1.Response_Registered{Registered: &kvoncev1.Registered{
 			ClientId: c.ID, TtlMs: c.TTL, Window: c.Window, Ordered: c.Ordered, Incarnation: clusterID[:]}}
 	}
@@ -49,38 +49,38 @@ func (q *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Res
 }
 
 // keepalive renews a client's registration, and records its progress.
-func (q *requestHandler) keepalive(caller transport.Caller, m *kvoncev1.Progress, reply replyFunc) error {
+func (h *requestHandler) keepalive(caller transport.Caller, m *kvoncev1.Progress, reply replyFunc) error {
 	progress, err := progressOf(m)
 	if err != nil {
 		return err
 	}
-	if err := q.admitClient(caller.Credentials); err != nil {
+	if err := h.admitClient(caller.Credentials); err != nil {
 		return err
 	}
-	q.replica.Propose(replica.Proposal{
-		Keepalive: &fsm.Keepalive{Client: caller.ClientID, Verifier: q.verifier(caller), Progress: progress},
+	h.replica.Propose(replica.Proposal{
+		Keepalive: &fsm.Keepalive{Client: caller.ClientID, Verifier: h.verifier(caller), Progress: progress},
 		Size:      keepaliveBytes,
-		Waiter:    &responder{q, caller.Credentials, reply},
+		Waiter:    &responder{h, caller.Credentials, reply},
 	})
 	return nil
 }
 
 // closeClient unregisters a client.
-func (q *requestHandler) closeClient(caller transport.Caller, m *kvoncev1.Close, reply replyFunc) error {
-	if err := q.admitClient(caller.Credentials); err != nil {
+func (h *requestHandler) closeClient(caller transport.Caller, m *kvoncev1.Close, reply replyFunc) error {
+	if err := h.admitClient(caller.Credentials); err != nil {
 		return err
 	}
 	closing := fsm.Close{
 		Client:     caller.ClientID,
-		Verifier:   q.verifier(caller),
+		Verifier:   h.verifier(caller),
 		First:      m.GetFirstOutstanding(),
 		Unresolved: m.GetUnresolved(),
 	}
-	q.replica.Propose(replica.Proposal{
-		Caller: q.queuedAs(caller), // so that it follows the writes of its client
+	h.replica.Propose(replica.Proposal{
+		Caller: h.queuedAs(caller), // so that it follows the writes of its client
 		Item:   &fsm.Item{Kind: fsm.ItemClose, Close: closing},
 		Size:   closeBytes,
-		Waiter: &responder{q, caller.Credentials, reply},
+		Waiter: &responder{h, caller.Credentials, reply},
 	})
 	return nil
 }

@@ -63,19 +63,19 @@ func eventOfExpiry(c *fsm.Command) audit.Event {
 
 // resetClockMark proposes a ResetClockMark command with a time that a quorum's clocks confirm. It
 // waits for the voters in its own goroutine.
-func (q *requestHandler) resetClockMark(caller transport.Caller, c fsm.Command, trace []byte, reply replyFunc) error {
-	if err := q.admit(caller.Credentials, &c); err != nil {
+func (h *requestHandler) resetClockMark(caller transport.Caller, c fsm.Command, trace []byte, reply replyFunc) error {
+	if err := h.admit(caller.Credentials, &c); err != nil {
 		return err
 	}
 	go func() {
-		confirmed, err := q.replica.Clocks().ConfirmedTime(context.Background())
+		confirmed, err := h.replica.Clocks().ConfirmedTime(context.Background())
 		if err != nil {
 			reply(&kvoncev1.Response{Code: kvoncev1.Code_CLOCK_BEHIND, Outcome: kvoncev1.Outcome_NOT_APPLIED, Message: err.Error()})
 			return
 		}
 		c.Wall = uint64(unixMs(confirmed))
-		if err := q.proposeUnregistered(caller, &c, trace, reply); err != nil {
-			reply(q.rejection(err))
+		if err := h.proposeUnregistered(caller, &c, trace, reply); err != nil {
+			reply(h.rejection(err))
 		}
 	}()
 	return nil

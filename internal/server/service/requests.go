@@ -60,57 +60,57 @@ type requestHandler struct {
 
 // Do implements transport.Backend. Every request of a client session enters here.
 func (s *Service) Do(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) {
-	q := s.started.Load()
-	if q == nil {
+	h := s.started.Load()
+	if h == nil {
 		reply(responseToError(replica.ErrNotReady))
 		return
 	}
-	reply, err := q.reserveResult(caller, r.GetUnregistered(), reply)
+	reply, err := h.reserveResult(caller, r.GetUnregistered(), reply)
 	if err != nil {
-		reply(q.rejection(err))
+		reply(h.rejection(err))
 		return
 	}
-	if leader := q.forwardingTarget(r); leader != "" {
-		q.forwardInOrder(leader, caller, r, reply)
+	if leader := h.forwardingTarget(r); leader != "" {
+		h.forwardInOrder(leader, caller, r, reply)
 		return
 	}
-	q.handle(caller, r, reply)
+	h.handle(caller, r, reply)
 }
 
 // handle starts a request on this node, and does not wait for its response.
-func (q *requestHandler) handle(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) {
+func (h *requestHandler) handle(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) {
 	// The response passes through these wrappers in reverse order.
 	method := methodOf(r)
-	reply = q.audited(caller, r, reply)
-	reply = q.timed(method, reply)
-	reply = q.traced(method, &r.Trace, reply)
-	reply, err := q.takeShare(caller.Credentials, r, reply)
+	reply = h.audited(caller, r, reply)
+	reply = h.timed(method, reply)
+	reply = h.traced(method, &r.Trace, reply)
+	reply, err := h.takeShare(caller.Credentials, r, reply)
 	if err != nil {
-		reply(q.rejection(err))
+		reply(h.rejection(err))
 		return
 	}
-	if err := q.dispatch(caller, r, reply); err != nil {
-		reply(q.rejection(err))
+	if err := h.dispatch(caller, r, reply); err != nil {
+		reply(h.rejection(err))
 	}
 }
 
 // dispatch passes a request to the method for its kind.
-func (q *requestHandler) dispatch(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) error {
+func (h *requestHandler) dispatch(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) error {
 	switch kind := r.GetKind().(type) {
 	case *kvoncev1.Request_Write:
-		return q.write(caller, r, reply)
+		return h.write(caller, r, reply)
 	case *kvoncev1.Request_Cancel:
-		return q.cancel(caller, kind.Cancel, reply)
+		return h.cancel(caller, kind.Cancel, reply)
 	case *kvoncev1.Request_Touch:
-		return q.keepalive(caller, kind.Touch.GetProgress(), reply)
+		return h.keepalive(caller, kind.Touch.GetProgress(), reply)
 	case *kvoncev1.Request_Register:
-		return q.register(caller, kind.Register, reply)
+		return h.register(caller, kind.Register, reply)
 	case *kvoncev1.Request_Close:
-		return q.closeClient(caller, kind.Close, reply)
+		return h.closeClient(caller, kind.Close, reply)
 	case *kvoncev1.Request_Unregistered:
-		return q.unregistered(caller, r, reply)
+		return h.unregistered(caller, r, reply)
 	case *kvoncev1.Request_Read:
-		return q.read(caller.Credentials, kind.Read, reply)
+		return h.read(caller.Credentials, kind.Read, reply)
 	}
 	return invalid("request", "is missing or of an unknown kind")
 }

@@ -11,20 +11,20 @@ import (
 
 // RequiresTLS reports whether require_tls is set in this node's newest state.
 func (s *Service) RequiresTLS() bool {
-	q := s.started.Load()
-	return q != nil && q.replica.View().Settings()[fsm.RequireTLS] == 1
+	h := s.started.Load()
+	return h != nil && h.replica.View().Settings()[fsm.RequireTLS] == 1
 }
 
 // RequireTLS sets require_tls to 1 on behalf of the local operator. It does so only if this node is
 // the leader and runs with --require-tls, and if the cluster is ready for the change. Call
 // RequireTLS periodically.
 func (s *Service) RequireTLS(ctx context.Context) {
-	q := s.started.Load()
-	if q == nil || !q.keepsTLS || q.replica.Leads() != nil {
+	h := s.started.Load()
+	if h == nil || !h.keepsTLS || h.replica.Leads() != nil {
 		return
 	}
-	view, change := q.replica.View(), &fsm.Command{Changes: []fsm.Change{{Setting: fsm.RequireTLS, Value: 1}}}
-	if view.Settings()[fsm.RequireTLS] == 1 || q.checkMemberCertificates(change) != nil {
+	view, change := h.replica.View(), &fsm.Command{Changes: []fsm.Change{{Setting: fsm.RequireTLS, Value: 1}}}
+	if view.Settings()[fsm.RequireTLS] == 1 || h.checkMemberCertificates(change) != nil {
 		return
 	}
 	set := &kvoncev1.SetSettings{Settings: []*kvoncev1.SetSettings_Setting{{Name: "require_tls", Value: 1}}}
@@ -32,8 +32,8 @@ func (s *Service) RequireTLS(ctx context.Context) {
 }
 
 // checkTLSFlag rejects a settings change that RequireTLS would revert.
-func (q *requestHandler) checkTLSFlag(c *fsm.Command) error {
-	if q.keepsTLS && slices.Contains(c.Changes, fsm.Change{Setting: fsm.RequireTLS, Value: 0}) {
+func (h *requestHandler) checkTLSFlag(c *fsm.Command) error {
+	if h.keepsTLS && slices.Contains(c.Changes, fsm.Change{Setting: fsm.RequireTLS, Value: 0}) {
 		return invalid("require_tls", "cannot be disabled while the leader runs with --require-tls; "+
 			"restart all nodes with --require-tls=false first")
 	}
@@ -43,18 +43,18 @@ func (q *requestHandler) checkTLSFlag(c *fsm.Command) error {
 // checkMemberCertificates rejects enabling require_tls while a member has no known certificate,
 // because the change would disconnect that member. Only the leader has been in contact with every
 // member.
-func (q *requestHandler) checkMemberCertificates(c *fsm.Command) error {
+func (h *requestHandler) checkMemberCertificates(c *fsm.Command) error {
 	if !slices.Contains(c.Changes, fsm.Change{Setting: fsm.RequireTLS, Value: 1}) {
 		return nil
 	}
-	if q.replica.View().Settings()[fsm.RequireTLS] == 1 {
+	if h.replica.View().Settings()[fsm.RequireTLS] == 1 {
 		return nil
 	}
 	var members []string
-	for _, s := range q.replica.Members().Servers {
+	for _, s := range h.replica.Members().Servers {
 		members = append(members, string(s.ID))
 	}
-	if list := q.remotes.Uncertified(members); len(list) > 0 {
+	if list := h.remotes.Uncertified(members); len(list) > 0 {
 		return invalid("require_tls", "cannot be enabled: it would disconnect nodes with no known certificate: %s; "+
 			"restart them with --tls-cert (or 'kvnode local --secure'), or remove them",
 			strings.Join(list, ", "))

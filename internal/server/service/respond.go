@@ -40,38 +40,38 @@ type commandWaiter struct {
 func (w *commandWaiter) Recheck() error { return w.handler.reauthorize(&w.admitted) }
 
 // responseFor converts a result of the state machine to a response, and counts it.
-func (q *requestHandler) responseFor(recipient access.Credentials, result *fsm.Result) *kvoncev1.Response {
+func (h *requestHandler) responseFor(recipient access.Credentials, result *fsm.Result) *kvoncev1.Response {
 	if result.Replayed {
-		q.replayed.Add(1)
+		h.replayed.Add(1)
 	}
 	if result.IsBatch() {
-		return q.respondToBatch(recipient, result)
+		return h.respondToBatch(recipient, result)
 	}
 	response := new(kvoncev1.Response)
-	q.respondInto(response, recipient, result)
+	h.respondInto(response, recipient, result)
 	return response
 }
 
 // respondInto converts the result of one command, or of one message in a batch, and counts it. It
 // overwrites response, so that the messages of a batch can use the same memory.
-func (q *requestHandler) respondInto(response *kvoncev1.Response, recipient access.Credentials, result *fsm.Result) {
+func (h *requestHandler) respondInto(response *kvoncev1.Response, recipient access.Credentials, result *fsm.Result) {
 	responseInto(response, result)
-	if response.Paused && q.replica.View().Inbox().AllPaused() {
+	if response.Paused && h.replica.View().Inbox().AllPaused() {
 		response.Message = allPausedMessage
 	}
 	inboxResult := response.GetCommand().GetInbox() // nil unless the command is an inbox call
-	q.addClusterLimits(inboxResult)
+	h.addClusterLimits(inboxResult)
 	if result.Replayed || isDuplicate(inboxResult.GetStatus()) {
-		q.duplicates.Add(1)
+		h.duplicates.Add(1)
 	}
-	q.withholdOps(recipient, result, response.GetCommand())
-	q.delivered.count(response, result.Time)
+	h.withholdOps(recipient, result, response.GetCommand())
+	h.delivered.count(response, result.Time)
 }
 
 // rejection builds the response for a request that failed without a result from the state machine.
 // It adds a leader hint if the outcome is REFUSED.
-func (q *requestHandler) rejection(err error) *kvoncev1.Response {
-	leader := q.replica.Leader()
+func (h *requestHandler) rejection(err error) *kvoncev1.Response {
+	leader := h.replica.Leader()
 	if leader == nil && errors.Is(err, replica.ErrNotLeader) {
 		err = replica.ErrNotReady // There is no leader to redirect the client to.
 	}
@@ -79,7 +79,7 @@ func (q *requestHandler) rejection(err error) *kvoncev1.Response {
 	if response.Outcome == kvoncev1.Outcome_REFUSED {
 		response.Leader = leader
 	}
-	if view := q.replica.View(); view.Initialized() {
+	if view := h.replica.View(); view.Initialized() {
 		response.ClusterTimeMs = view.Time()
 	}
 	return response

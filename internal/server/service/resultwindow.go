@@ -59,24 +59,24 @@ func (w *resultWindows) give(session uint64, user budget.User, size int) {
 
 // reserveResult counts an unregistered command against its caller's windows until the returned reply
 // function is called. The quota for stored responses does the same for registered writes.
-func (q *requestHandler) reserveResult(
+func (h *requestHandler) reserveResult(
 	c transport.Caller, m *kvoncev1.Command, reply replyFunc,
 ) (replyFunc, error) {
 	if m == nil || c.Session == 0 {
 		return reply, nil
 	}
-	view := q.replica.View()
+	view := h.replica.View()
 	// Only a known user can make the node scan ranges.
 	size := expectedResult(view, m, func() bool { return permits(view, c.Credentials) })
 	if size <= smallResultBytes {
 		return reply, nil
 	}
-	user := q.budgets.UserOf(c.Credentials)
-	if !q.results.take(c.Session, user, size) {
+	user := h.budgets.UserOf(c.Credentials)
+	if !h.results.take(c.Session, user, size) {
 		return reply, errTooManyResults
 	}
 	return func(response *kvoncev1.Response) {
-		q.results.give(c.Session, user, size)
+		h.results.give(c.Session, user, size)
 		reply(response)
 	}, nil
 }

@@ -46,13 +46,13 @@ func (s *Service) retry(ctx context.Context, attempt attemptFunc) *kvoncev1.Resp
 }
 
 func (s *Service) attempt(ctx context.Context, attempt attemptFunc) *kvoncev1.Response {
-	q := s.started.Load()
-	if q == nil {
+	h := s.started.Load()
+	if h == nil {
 		return responseToError(replica.ErrNotReady)
 	}
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	return attempt(ctx, q)
+	return attempt(ctx, h)
 }
 
 // retryable reports whether a request that failed with the given code can succeed on another
@@ -68,7 +68,7 @@ func retryable(c kvoncev1.Code) bool {
 
 // waitToRetry sleeps for the given delay, and reports whether to make another attempt.
 func (s *Service) waitToRetry(ctx context.Context, delay time.Duration) bool {
-	if q := s.started.Load(); q != nil && q.replica.Closed() {
+	if h := s.started.Load(); h != nil && h.replica.Closed() {
 		return false
 	}
 	select {

@@ -83,8 +83,8 @@ func (s *Service) MetricsClosed() bool { return s.policy().ClosedMetrics }
 // started yet.
 func (s *Service) MaxRequestBytes() uint64 {
 	settings := fsm.DefaultSettings()
-	if q := s.started.Load(); q != nil && q.replica.View().Initialized() {
-		settings = q.replica.View().Settings()
+	if h := s.started.Load(); h != nil && h.replica.View().Initialized() {
+		settings = h.replica.View().Settings()
 	}
 	return settings[fsm.MaxRequestBytes]
 }

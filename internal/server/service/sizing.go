@@ -7,7 +7,7 @@ import (
 )
 
 // sizing returns the input of "kvclient capacity", or nil while a part of it is unknown.
-func (s *Service) sizing(q *requestHandler) *kvoncev1.Sizing {
+func (s *Service) sizing(h *requestHandler) *kvoncev1.Sizing {
 	if s.self.Placement == nil || s.loadedReplica() == nil {
 		return nil
 	}
@@ -18,10 +18,10 @@ func (s *Service) sizing(q *requestHandler) *kvoncev1.Sizing {
 	if limit := s.self.memory().Limit; limit < math.MaxInt64 {
 		out.MemoryLimitBytes = limit
 	}
-	sample := q.usage.LastSample()
-	out.SnapshotBytes = uint64(q.replica.Stats().Snapshot.Size)
+	sample := h.usage.LastSample()
+	out.SnapshotBytes = uint64(h.replica.Stats().Snapshot.Size)
 	out.RetentionMs, out.EntityRetentionMs = sample.RetentionMs, uint64(sample.EntityRetention.Milliseconds())
-	view, projected := q.replica.View(), map[string]uint64{}
+	view, projected := h.replica.View(), map[string]uint64{}
 	for _, quota := range sample.Projected(view) {
 		projected[quota.Name] = quota.Used
 	}

@@ -20,9 +20,9 @@ func (s *Service) Describe() *kvoncev1.StatusResponse {
 		CertificateExpiryUnixMs: unixMs(s.self.certificateExpiry()), LastBackupUnixMs: unixMs(s.lastBackup()),
 		BackupEveryMs: uint64(s.self.BackupEvery.Milliseconds()), ContinuousBackup: s.self.continuousBackup(),
 		BackupAgreement: s.self.backupAgreement()}
-	if q := s.started.Load(); q != nil {
-		q.describe(out, q.disks.Space())
-		out.Sizing = s.sizing(q)
+	if h := s.started.Load(); h != nil {
+		h.describe(out, h.disks.Space())
+		out.Sizing = s.sizing(h)
 	}
 	// The warnings come last, because a node that has not caught up yet omits most of them.
 	for _, w := range s.Warnings() {
@@ -41,27 +41,27 @@ func (s *Service) OpenToAll() bool {
 }
 
 // describe fills in the status fields that come from Raft and the state machine.
-func (q *requestHandler) describe(out *kvoncev1.StatusResponse, disk health.DiskSpace) {
-	caughtUp := q.replica.CaughtUp()
+func (h *requestHandler) describe(out *kvoncev1.StatusResponse, disk health.DiskSpace) {
+	caughtUp := h.replica.CaughtUp()
 	// Read the role before looking up the leader, so that a newly elected node is not reported as
 	// ready.
-	out.Role = q.replica.Role()
-	out.Leader = q.replica.Leader()
+	out.Role = h.replica.Role()
+	out.Leader = h.replica.Leader()
 	if out.Leader == nil {
-		out.Leaderless = q.whyLeaderless()
+		out.Leaderless = h.whyLeaderless()
 	}
-	out.Ready = Ready(q.checks(caughtUp, out.Leader))
-	view, stats := q.replica.View(), q.replica.Stats()
+	out.Ready = Ready(h.checks(caughtUp, out.Leader))
+	view, stats := h.replica.View(), h.replica.Stats()
 	out.Term, out.CommitIndex, out.LastLogIndex = stats.Term, stats.CommitIndex, stats.LastLogIndex
 	// The index is 0 if there is no snapshot or if the snapshots cannot be listed.
-	out.SnapshotIndex, _ = q.replica.NewestSnapshot()
+	out.SnapshotIndex, _ = h.replica.NewestSnapshot()
 	describeState(out, view)
 	out.Storage = &kvoncev1.Storage{DiskFreeBytes: disk.Free, DiskTotalBytes: disk.Total,
 		ArchiveDiskBytes: stats.Archive.DiskBytes, ArchiveRecords: stats.Archive.Records}
-	out.Replayed, out.Duplicates, out.Writes = q.replayed.Load(), q.duplicates.Load(), q.writeLatencies()
+	out.Replayed, out.Duplicates, out.Writes = h.replayed.Load(), h.duplicates.Load(), h.writeLatencies()
 	out.WriteCount = out.Writes.GetCount()
 	out.LeaderChanges, out.DigestAlarm, out.ClockAlarm = stats.LeaderChanges, stats.DigestAlarm, stats.ClockAlarm
-	for _, m := range q.replica.Members().Servers {
+	for _, m := range h.replica.Members().Servers {
 		out.Members = append(out.Members, memberOf(view, m))
 	}
 }
@@ -88,11 +88,11 @@ func memberOf(view *fsm.State, s raft.Server) *kvoncev1.Member {
 	return m
 }
 
-func (q *requestHandler) whyLeaderless() string {
-	if q.replica.Files().Halted() {
+func (h *requestHandler) whyLeaderless() string {
+	if h.replica.Files().Halted() {
 		return "it has lost data files and stopped replicating"
 	}
-	if reason := q.leaderless.Load(); reason != nil {
+	if reason := h.leaderless.Load(); reason != nil {
 		return *reason
 	}
 	return ""
@@ -176,31 +176,31 @@ func (s *Service) Stats() Stats {
 	if s.self.DroppedLogLines != nil {
 		out.LogLinesDropped = s.self.DroppedLogLines()
 	}
-	if q := s.started.Load(); q != nil {
+	if h := s.started.Load(); h != nil {
 		// Read the Loaded flag first, so that the other values are at least as recent as the flag.
 		out.Loaded = s.loadedReplica() != nil
-		q.fillStats(&out)
+		h.fillStats(&out)
 		out.BackupEvery, out.BackedUp = s.self.BackupEvery, s.lastBackup()
 	}
 	return out
 }
 
 // fillStats fills in the statistics that come from Raft and the state machine.
-func (q *requestHandler) fillStats(out *Stats) {
-	sample, view := q.usage.LastSample(), q.replica.View()
+func (h *requestHandler) fillStats(out *Stats) {
+	sample, view := h.usage.LastSample(), h.replica.View()
 	r := view.Registry()
-	out.Started, out.Stats = true, q.replica.Stats()
+	out.Started, out.Stats = true, h.replica.Stats()
 	out.Revision, out.Keys, out.KeySpaceBytes = view.Revision(), uint64(view.Keys()), view.KeySpaceBytes()
 	out.Clients, out.Tombstones, out.Responses, out.ResponseBytes = uint64(r.Clients()), uint64(r.Tombstones()), uint64(r.Responses()), r.ResponseBytes()
-	out.Forwarded = q.leaderLink.forwarded.Load()
-	out.Replayed, out.FeatureLevel, out.ClusterTime = q.replayed.Load(), view.Level(), time.Duration(view.Time())*time.Millisecond
-	out.Inbox, out.Deliveries = view.Inbox().Stats(), q.delivered.read()
+	out.Forwarded = h.leaderLink.forwarded.Load()
+	out.Replayed, out.FeatureLevel, out.ClusterTime = h.replayed.Load(), view.Level(), time.Duration(view.Time())*time.Millisecond
+	out.Inbox, out.Deliveries = view.Inbox().Stats(), h.delivered.read()
 	out.ConsumersPaused = len(pauseWarnings(view)) > 0
-	out.Disk, out.Quotas, out.Projected = q.disks.Space(), sample.Used(view), sample.Projected(view)
-	out.ClusterDiskFull = q.disks.ClusterFull() != nil
+	out.Disk, out.Quotas, out.Projected = h.disks.Space(), sample.Used(view), sample.Projected(view)
+	out.ClusterDiskFull = h.disks.ClusterFull() != nil
 	out.Forecasts = sample.Forecasts
-	out.DiskSlow = q.replica.SlowDisk().Write > 0
-	out.FilesLost, out.ClusterFilesLost = q.replica.Files().Loss() != nil, q.disks.ClusterFilesLost() != nil
+	out.DiskSlow = h.replica.SlowDisk().Write > 0
+	out.FilesLost, out.ClusterFilesLost = h.replica.Files().Loss() != nil, h.disks.ClusterFilesLost() != nil
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)
 }
 

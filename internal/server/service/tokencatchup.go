@@ -20,8 +20,8 @@ func unknownToken(creds access.Credentials, err error) bool {
 
 // catchUp waits briefly for the local state to include everything committed so far. If the leader
 // is unreachable, the caller continues with the state that this node has.
-func (q *requestHandler) catchUp(ctx context.Context) {
+func (h *requestHandler) catchUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	_, _ = q.replica.Newest(ctx)
+	_, _ = h.replica.Newest(ctx)
 }

@@ -13,12 +13,12 @@ import (
 // traced starts a span if the caller is tracing the request, and returns a reply function that ends
 // the span. It replaces the caller's span context in *spanContext with the context of the new span,
 // so that later work on the request creates child spans.
-func (q *requestHandler) traced(method string, spanContext *[]byte, reply replyFunc) replyFunc {
-	if q.tracer == nil || len(*spanContext) == 0 {
+func (h *requestHandler) traced(method string, spanContext *[]byte, reply replyFunc) replyFunc {
+	if h.tracer == nil || len(*spanContext) == 0 {
 		return reply
 	}
 	ctx := trace.ContextWithRemoteSpanContext(context.Background(), tracecontext.Parse(*spanContext))
-	ctx, span := q.tracer.Start(ctx, "kvonce "+method, trace.WithSpanKind(trace.SpanKindServer))
+	ctx, span := h.tracer.Start(ctx, "kvonce "+method, trace.WithSpanKind(trace.SpanKindServer))
 	*spanContext = tracecontext.Of(ctx)
 	return func(out *kvoncev1.Response) {
 		span.SetAttributes(

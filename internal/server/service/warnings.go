@@ -17,8 +17,8 @@ func (s *Service) Warnings() []health.Warning { return s.warnings(health.OnePerC
 
 // warnings returns the current warnings. The choose function selects among those about limits.
 func (s *Service) warnings(choose func([]health.LimitWarning) []health.Warning) (list []health.Warning) {
-	if q := s.started.Load(); q != nil {
-		list = append(stateWarnings(q.replica, q.usage.LastSample(), s.self.Version, choose), q.disks.Warnings()...)
+	if h := s.started.Load(); h != nil {
+		list = append(stateWarnings(h.replica, h.usage.LastSample(), s.self.Version, choose), h.disks.Warnings()...)
 	}
 	list = append(list, connectionWarnings(s.budgets)...)
 	if m := s.self.memory(); m.Percent() >= health.MemoryWarningPercent {
@@ -83,12 +83,12 @@ func lockWarnings(view *fsm.State) []health.Warning {
 // WatchUsage samples disk space, memory and the inbox's growth until ctx is cancelled. Call it
 // after Start.
 func (s *Service) WatchUsage(ctx context.Context) {
-	q := s.started.Load()
-	q.disks.Sample()
+	h := s.started.Load()
+	h.disks.Sample()
 	// Separate goroutines keep an unresponsive member or a long scan from delaying a measurement.
 	var loops sync.WaitGroup
 	defer loops.Wait()
-	loops.Go(func() { q.disks.RepeatWhileFilling(ctx, func() { q.disks.Sample(); s.adaptToMemory() }) })
-	loops.Go(func() { q.disks.SurveyVoters(ctx, s.Describe, q.pollMember) })
-	q.usage.Run(ctx, q.disks.Space)
+	loops.Go(func() { h.disks.RepeatWhileFilling(ctx, func() { h.disks.Sample(); s.adaptToMemory() }) })
+	loops.Go(func() { h.disks.SurveyVoters(ctx, s.Describe, h.pollMember) })
+	h.usage.Run(ctx, h.disks.Space)
 }

@@ -32,16 +32,16 @@ var _ transport.WatchServer = (*Service)(nil)
 
 // Watch implements transport.WatchServer.
 func (s *Service) Watch(ctx context.Context, r *kvoncev1.WatchRequest, send func(*kvoncev1.WatchResponse) error) error {
-	q := s.started.Load()
-	if q == nil {
+	h := s.started.Load()
+	if h == nil {
 		return send(&kvoncev1.WatchResponse{Error: responseToError(replica.ErrNotReady)})
 	}
-	w := &watchStream{requestHandler: q, request: r, creds: transport.CredentialsOf(ctx), send: send,
+	w := &watchStream{requestHandler: h, request: r, creds: transport.CredentialsOf(ctx), send: send,
 		need: needOfRange(access.Read, r.GetStart(), r.GetEnd()), stream: budget.StreamOf(ctx)}
-	w.user = q.budgets.UserOf(w.creds)
+	w.user = h.budgets.UserOf(w.creds)
 	following := w.user
 	following.Control = true // changes must not queue behind the user's listings
-	w.slots, w.changes = q.budgets.Watches.For(w.user), q.budgets.WatchBytes.For(following)
+	w.slots, w.changes = h.budgets.Watches.For(w.user), h.budgets.WatchBytes.For(following)
 	err := w.run(ctx)
 	if _, denied := errors.AsType[*permissionError](err); denied || errors.Is(err, errUnauthenticated) {
 		s.recordAudit(ctx, statusOf(err), "watch", string(r.GetStart()))
@@ -52,7 +52,7 @@ func (s *Service) Watch(ctx context.Context, r *kvoncev1.WatchRequest, send func
 	case ctx.Err() != nil:
 		return ctx.Err()
 	}
-	return send(&kvoncev1.WatchResponse{Error: q.rejection(err)})
+	return send(&kvoncev1.WatchResponse{Error: h.rejection(err)})
 }
 
 // watchStream serves one watch.

@@ -22,35 +22,35 @@ const (
 
 // write handles a registered client's write. It replays a stored response if there is one, and
 // otherwise admits the command and proposes it. The result then arrives at [responder.Reply].
-func (q *requestHandler) write(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) error {
+func (h *requestHandler) write(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) error {
 	request, command, err := requestOf(r.GetWrite())
 	if err != nil {
 		return err
 	}
-	if q.replayStored(caller, &request, reply) {
+	if h.replayStored(caller, &request, reply) {
 		return nil
 	}
 
-	admitted := q.newAdmission(caller.Credentials, request.Command)
-	reply, admitErr := q.admitExclusively(caller.Credentials, &command, reply)
+	admitted := h.newAdmission(caller.Credentials, request.Command)
+	reply, admitErr := h.admitExclusively(caller.Credentials, &command, reply)
 	mustCancel := admitErr != nil && isDeniedBatch(&command, admitErr)
 	if admitErr != nil && !mustCancel {
 		return admitErr
 	}
-	reply = q.consumerCalls.counting(&command, reply)
+	reply = h.consumerCalls.counting(&command, reply)
 
-	proposal := q.proposalFor(caller, &command)
+	proposal := h.proposalFor(caller, &command)
 	proposal.Client = caller.ClientID
 	// The verifier that replayStored used may come from a stale state, so derive it again.
-	proposal.Verifier = q.verifier(caller)
+	proposal.Verifier = h.verifier(caller)
 	proposal.Request = new(request)
 	proposal.Size = len(request.Command) + writeOverhead
 	proposal.Trace = r.GetTrace()
-	proposal.Waiter = &commandWaiter{responder{q, caller.Credentials, reply}, admitted}
+	proposal.Waiter = &commandWaiter{responder{h, caller.Credentials, reply}, admitted}
 	if mustCancel {
-		q.rejectByCancelling(responseToError(admitErr), proposal, reply)
+		h.rejectByCancelling(responseToError(admitErr), proposal, reply)
 	} else {
-		q.proposeIfSpace(&command, proposal, reply)
+		h.proposeIfSpace(&command, proposal, reply)
 	}
 	return nil
 }
@@ -84,20 +84,20 @@ func requestOf(m wireRequest) (fsm.Request, fsm.Command, error) {
 // replayStored replies from the applied state if the response is already stored, and reports
 // whether it replied. A stored response never changes, so any node can return it without going
 // through the log.
-func (q *requestHandler) replayStored(caller transport.Caller, request *fsm.Request, reply replyFunc) bool {
-	verifier := q.verifier(caller)
+func (h *requestHandler) replayStored(caller transport.Caller, request *fsm.Request, reply replyFunc) bool {
+	verifier := h.verifier(caller)
 	// Most requests are new, so the hash is computed only if their sequence number has a response.
 	fingerprint := func() registry.Fingerprint { return fsm.FingerprintOf(request.Salt, request.Command) }
-	view := q.replica.View()
+	view := h.replica.View()
 	decision, isStored := view.Registry().Stored(caller.ClientID, verifier, request.Seq, fingerprint)
 	if !isStored {
 		return false
 	}
-	reply(q.responseFor(caller.Credentials, &fsm.Result{Decision: decision, Time: view.Time()}))
+	reply(h.responseFor(caller.Credentials, &fsm.Result{Decision: decision, Time: view.Time()}))
 
 	// The retry shows that the client is alive, but only a log entry can record that.
-	if isLeader := q.replica.Leads() == nil; isLeader {
-		q.replica.Propose(replica.Proposal{
+	if isLeader := h.replica.Leads() == nil; isLeader {
+		h.replica.Propose(replica.Proposal{
 			Keepalive: &fsm.Keepalive{Client: caller.ClientID, Verifier: verifier, Progress: request.Progress},
 			Size:      keepaliveBytes,
 			Waiter:    replica.IgnoreResult{},
@@ -107,46 +107,46 @@ func (q *requestHandler) replayStored(caller transport.Caller, request *fsm.Requ
 }
 
 // unregistered handles a write that belongs to no client, so the registry does not deduplicate it.
-func (q *requestHandler) unregistered(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) error {
+func (h *requestHandler) unregistered(caller transport.Caller, r *kvoncev1.Request, reply replyFunc) error {
 	command, err := commandOf(r.GetUnregistered())
 	if err != nil {
 		return err
 	}
 	if command.Kind == fsm.ResetClockMark {
-		return q.resetClockMark(caller, command, r.GetTrace(), reply)
+		return h.resetClockMark(caller, command, r.GetTrace(), reply)
 	}
-	return q.proposeUnregistered(caller, &command, r.GetTrace(), reply)
+	return h.proposeUnregistered(caller, &command, r.GetTrace(), reply)
 }
 
 // proposeUnregistered admits and proposes a command that has no registered client.
-func (q *requestHandler) proposeUnregistered(
+func (h *requestHandler) proposeUnregistered(
 	caller transport.Caller, command *fsm.Command, trace []byte, reply replyFunc,
 ) error {
 	encoded, err := encodeWithinLimit(command)
 	if err != nil {
 		return err
 	}
-	admitted := q.newAdmission(caller.Credentials, encoded)
-	reply, err = q.admitExclusively(caller.Credentials, command, reply)
+	admitted := h.newAdmission(caller.Credentials, encoded)
+	reply, err = h.admitExclusively(caller.Credentials, command, reply)
 	if err != nil {
 		return err
 	}
-	reply = q.consumerCalls.counting(command, reply)
+	reply = h.consumerCalls.counting(command, reply)
 
-	proposal := q.proposalFor(caller, command)
+	proposal := h.proposalFor(caller, command)
 	proposal.Item = &fsm.Item{Kind: fsm.ItemUnregistered, Command: encoded}
 	proposal.Size = len(encoded) + unregisteredOverhead
 	proposal.Trace = trace
-	proposal.Waiter = &commandWaiter{responder{q, recipientOf(caller.Credentials, command), reply}, admitted}
-	q.proposeIfSpace(command, proposal, reply)
+	proposal.Waiter = &commandWaiter{responder{h, recipientOf(caller.Credentials, command), reply}, admitted}
+	h.proposeIfSpace(command, proposal, reply)
 	return nil
 }
 
 // proposalFor returns a proposal with the fields that determine a command's turn and pace.
-func (q *requestHandler) proposalFor(caller transport.Caller, command *fsm.Command) replica.Proposal {
-	view := q.replica.View()
+func (h *requestHandler) proposalFor(caller transport.Caller, command *fsm.Command) replica.Proposal {
+	view := h.replica.View()
 	return replica.Proposal{
-		Caller:   q.queuedAs(caller),
+		Caller:   h.queuedAs(caller),
 		Messages: len(command.Calls),
 		Cost:     fairqueue.CostOf(command, view),
 		MayWait:  fairqueue.MayWait(command),
@@ -155,14 +155,14 @@ func (q *requestHandler) proposalFor(caller transport.Caller, command *fsm.Comma
 }
 
 // queuedAs returns the identity under which a caller takes turns in the proposer.
-func (q *requestHandler) queuedAs(caller transport.Caller) fairqueue.Caller {
+func (h *requestHandler) queuedAs(caller transport.Caller) fairqueue.Caller {
 	queued := fairqueue.Caller{
 		Client:  caller.ClientID,
 		Secret:  caller.Verifier,
 		Session: caller.Session,
 		Address: caller.Credentials.Address,
 	}
-	view := q.replica.View()
+	view := h.replica.View()
 	if user, ok := view.Access().UserOf(caller.Credentials, view.Time()); ok {
 		queued.User = user.Name
 	}

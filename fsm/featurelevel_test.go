@@ -21,13 +21,13 @@ func TestFeatureLevelNeverDecreases(t *testing.T) {
 		w.apply(&Entry{NewLevel: levelChange})
 		require.Equal(t, uint64(5), w.s.Level())
 	}
-	require.Equal(t, []LevelChange{second}, before.LevelChanges(), "a copy doesn't change")
-	require.Len(t, w.s.LevelChanges(), 2)
-	require.Equal(t, second, w.s.LevelChanges()[0])
-	require.Equal(t, uint64(900), w.s.LevelChanges()[1].Time)
+	require.Equal(t, []LevelChange{second}, before.levelChanges, "a copy doesn't change")
+	require.Len(t, w.s.levelChanges, 2)
+	require.Equal(t, second, w.s.levelChanges[0])
+	require.Equal(t, uint64(900), w.s.levelChanges[1].Time)
 
 	again := restored(t, snapshotOf(t, w.s))
-	require.Equal(t, w.s.LevelChanges(), again.LevelChanges())
+	require.Equal(t, w.s.levelChanges, again.levelChanges)
 	require.Equal(t, w.s.Digest(), again.Digest())
 }
 

@@ -10,7 +10,8 @@ import (
 // directly follows this byte, and all future versions must keep this layout.
 const raiseLevelVersion = 2
 
-// LevelChange records an increase of the feature level.
+// LevelChange records an increase of the feature level. The state keeps all of them, which shows the
+// level at which a record was written.
 type LevelChange struct {
 	// Level is the new level, at least 2.
 	Level uint64
@@ -26,10 +27,6 @@ func NewLevelOf(entry []byte) uint64 {
 	}
 	return canon.NewReader(entry[1:]).Uint()
 }
-
-// LevelChanges returns the feature level history, oldest first. The history shows which level was in
-// effect when a record was written. The caller must not modify it.
-func (s *State) LevelChanges() []LevelChange { return s.levelChanges }
 
 // raiseLevel sets the feature level to the given level if that is higher than the current one. It
 // copies the history before appending, because copies of the state share the history slice.

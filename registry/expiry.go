@@ -7,45 +7,19 @@ type Due struct {
 	ID       uint64
 }
 
-// NextDue returns the client or tombstone with the earliest deadline, which may be in the future.
-func (r *Registry) NextDue(limits Limits) (Due, bool) {
-	client, hasClient := r.NextClientDue()
-	tombstone, hasTombstone := r.NextTombstoneDue(limits)
-	switch {
-	case hasClient && hasTombstone && tombstone.before(client):
-		return tombstone, true
-	case hasClient:
-		return client, true
-	case hasTombstone:
-		return tombstone, true
-	}
-	return Due{}, false
-}
-
-// NextClientDue is like NextDue, but ignores tombstones.
+// NextClientDue returns the client with the earliest deadline, which may be in the future.
 func (r *Registry) NextClientDue() (Due, bool) {
 	earliest, ok := r.clientsByDeadline.Min()
 	return Due{Deadline: earliest.time, Kind: KindClient, ID: earliest.id}, ok
 }
 
-// NextTombstoneDue is like NextDue, but ignores clients.
+// NextTombstoneDue is like NextClientDue, for tombstones.
 func (r *Registry) NextTombstoneDue(limits Limits) (Due, bool) {
 	oldest, ok := r.tombstonesByAge.Min()
 	return Due{Deadline: oldest.time + limits.TombstoneRetention, Kind: KindTombstone, ID: oldest.id}, ok
 }
 
-// before reports whether item a is removed earlier than item b.
-func (a Due) before(b Due) bool {
-	switch {
-	case a.Deadline != b.Deadline:
-		return a.Deadline < b.Deadline
-	case a.Kind != b.Kind:
-		return a.Kind < b.Kind
-	}
-	return a.ID < b.ID
-}
-
-// RemoveDue removes the item that NextDue returned. A removed client leaves a tombstone.
+// RemoveDue removes the item that NextClientDue or NextTombstoneDue returned. A removed client leaves a tombstone.
 func (r *Registry) RemoveDue(due Due, now uint64) {
 	if due.Kind != KindClient {
 		r.dropTombstone(due.ID)

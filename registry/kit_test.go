@@ -83,11 +83,37 @@ func keepalive(r *Registry, at LogPosition, id uint64, v Verifier, p Progress) D
 	return s.Keepalive(at, p)
 }
 
+// nextDue returns the client or tombstone with the earliest deadline, which may be in the future.
+func nextDue(r *Registry, limits Limits) (Due, bool) {
+	client, hasClient := r.NextClientDue()
+	tombstone, hasTombstone := r.NextTombstoneDue(limits)
+	switch {
+	case hasClient && hasTombstone && tombstone.before(client):
+		return tombstone, true
+	case hasClient:
+		return client, true
+	case hasTombstone:
+		return tombstone, true
+	}
+	return Due{}, false
+}
+
+// before reports whether item a is removed earlier than item b.
+func (a Due) before(b Due) bool {
+	switch {
+	case a.Deadline != b.Deadline:
+		return a.Deadline < b.Deadline
+	case a.Kind != b.Kind:
+		return a.Kind < b.Kind
+	}
+	return a.ID < b.ID
+}
+
 // removeDue removes expired items, as applying a log entry does. The budget argument caps their
 // number. The function f is called before each removal.
 func removeDue(r *Registry, lim Limits, now, budget uint64, f func(Due)) {
 	for ; budget > 0; budget-- {
-		d, ok := r.NextDue(lim)
+		d, ok := nextDue(r, lim)
 		if !ok || d.Deadline > now {
 			break
 		}

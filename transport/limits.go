@@ -65,11 +65,9 @@ const (
 	maxParts = 1 << 17
 
 	// maxConnectionBytes is a connection's memory budget for pending requests and unread responses.
+	// Each open stream or call needs additional memory: headers, a flow-control window, one decoded
+	// request, and gRPC's send buffer of 64 KiB plus one response.
 	maxConnectionBytes = smallBytes + largeBytes + maxParts*partBytes + MaxHeldBytes + smallResponseReserve
-
-	// MaxStreamBytes is the additional memory per open stream or call: headers, a flow-control
-	// window, one decoded request, and gRPC's send buffer of 64 KiB plus one response.
-	MaxStreamBytes = maxHeaderBytes + 3*windowBytes + fewParts*partBytes
 )
 
 const (

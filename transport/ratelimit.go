@@ -13,16 +13,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-const (
-	// RegistrationBurst and RegistrationsPerSecond limit the rate at which each caller can register
-	// clients. The burst is large enough for all clients at a site to restart at once. Above the
-	// limit, registration fails with BUSY.
-	RegistrationBurst      = budget.RegistrationBurst
-	RegistrationsPerSecond = budget.RegistrationsPerSecond
-
-	// registrationRetryAfter is how long a rate-limited caller should wait before retrying.
-	registrationRetryAfter = time.Second
-)
+// registrationRetryAfter is how long a rate-limited caller should wait before retrying.
+const registrationRetryAfter = time.Second
 
 // UserNamer is an optional Backend interface that enables per-user registration rate limits.
 type UserNamer interface {

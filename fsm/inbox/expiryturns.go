@@ -17,15 +17,8 @@ func (b *Inbox) DueConsumers(now uint64, limit int) (due []ConsumerKey) {
 	return due
 }
 
-// RemoveDueOf is like [Inbox.RemoveDue] for the items of one consumer. It returns the kind of the
-// item that expired, or false if none of the consumer's items is due.
-func (b *Inbox) RemoveDueOf(c ConsumerKey, now uint64) (kind byte, ok bool) {
-	kind, n := b.RemoveDueRun(c, now, 1, 0)
-	return kind, n > 0
-}
-
-// RemoveDueRun has the effect of n calls of [Inbox.RemoveDueOf] that all return the same kind. n is
-// 0 only if nothing is due. The run ends once maxItems have expired or maxBytes are freed. It may end
+// RemoveDueRun is like [Inbox.RemoveDue] for a run of one consumer's items, which are all of one kind.
+// It returns that kind and their number n, which is 0 only if nothing is due. The run ends once maxItems have expired or maxBytes are freed. It may end
 // earlier, depending on which records are archived, so the caller must repeat the call.
 func (b *Inbox) RemoveDueRun(c ConsumerKey, now, maxItems, maxBytes uint64) (kind byte, n uint64) {
 	h, ok := b.nextHeadOf(c)

@@ -10,6 +10,7 @@ import (
 
 const (
 	// RegistrationBurst and RegistrationsPerSecond are the size and the refill rate of each bucket.
+	// The burst is large enough for all clients at a site to restart at once.
 	RegistrationBurst      = 10_000
 	RegistrationsPerSecond = 1000
 

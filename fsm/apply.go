@@ -12,8 +12,8 @@ type Result struct {
 	registry.Decision
 	// Time is the cluster time after the entry was applied, in milliseconds.
 	Time uint64
-	// DigestReport is set if the item was a digest report. The node must compare the reported digest with
-	// its own.
+	// DigestReport is set if the item was a digest report. The node must compare the reported
+	// digest with its own.
 	DigestReport *DigestReport
 	// Retry is true if the response did not fit in the entry's memory budget and the caller can
 	// safely get the response by sending the same request again. The Outcome field shows whether
@@ -32,7 +32,8 @@ func (r *Result) Response() (*Response, error) {
 	return DecodeResponse(r.Bytes)
 }
 
-// UndecodableEntryError reports an undecodable entry. Every node gets the same error and skips the entry.
+// UndecodableEntryError reports an undecodable entry. Every node gets the same error and skips the
+// entry.
 type UndecodableEntryError struct {
 	Index uint64
 	Err   error
@@ -46,8 +47,8 @@ func (e *UndecodableEntryError) Error() string {
 func (e *UndecodableEntryError) Unwrap() error { return e.Err }
 
 // Apply applies the log entry at index. It returns the results of the keepalives, followed by the
-// results of the items. A group produces one result per request. Any error is a [*UndecodableEntryError], in
-// which case the entry has no effect and no results.
+// results of the items. A group produces one result per request. Any error is a
+// [*UndecodableEntryError], in which case the entry has no effect and no results.
 func (s *State) Apply(index, term uint64, data []byte) ([]Result, error) {
 	if s.scratch.workspace == nil {
 		s.scratch.workspace = new(workspace)
@@ -113,8 +114,8 @@ type applier struct {
 	responseBytes uint64 // total size of the responses so far, including dropped ones
 }
 
-// beginEvaluation prepares and returns the evaluation of the next command. Only one evaluation is active
-// at a time.
+// beginEvaluation prepares and returns the evaluation of the next command. Only one evaluation is
+// active at a time.
 func (a *applier) beginEvaluation(client uint64, salt, command []byte) *evaluation {
 	a.state.scratch.caller = client
 	a.running = evaluation{

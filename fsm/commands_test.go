@@ -232,9 +232,9 @@ func TestClusterTimeAdvancesByAtMostMaxStep(t *testing.T) {
 	require.Equal(t, uint64(7), w.s.Wall(), "the highest wall time is kept")
 }
 
-// An entry advances time, then applies keepalives and requests, and only then removes expired items. A
-// keepalive therefore keeps a client alive even if the same entry advances time to the client's
-// deadline.
+// An entry advances time, then applies keepalives and requests, and only then removes expired
+// items. A keepalive therefore keeps a client alive even if the same entry advances time to the
+// client's deadline.
 func TestG9KeepAliveAtDeadlinePreventsExpiry(t *testing.T) {
 	w := newWorld(t, Change{ClientTTLMin, 1000}, Change{ClientTTL, 1000})
 	touched, idle := w.register(1), w.register(2)

@@ -5,8 +5,8 @@
 // # Entries in, results out
 //
 // Every node starts with the empty [State] from [New], and passes the same committed log entries to
-// [State.Apply]. An [Entry] carries the leader's timestamps, client keepalives ([Keepalive]) and a list
-// of items ([Item]). The most important items are:
+// [State.Apply]. An [Entry] carries the leader's timestamps, client keepalives ([Keepalive]) and a
+// list of items ([Item]). The most important items are:
 //
 //   - [ItemGenesis], which initializes the cluster and must precede all others.
 //   - [ItemRegister], which adds a client to the registry and assigns its ID.

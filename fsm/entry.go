@@ -11,9 +11,9 @@ import (
 // entryVersion is the first byte of an entry that does not raise the feature level.
 const entryVersion = 1
 
-// Entry is a log entry: a batch of keepalives and items with one timestamp. Applying an entry has five
-// steps, in this order: advance cluster time, raise the feature level, apply the keepalives, apply the
-// items, and remove expired records.
+// Entry is a log entry: a batch of keepalives and items with one timestamp. Applying an entry has
+// five steps, in this order: advance cluster time, raise the feature level, apply the keepalives,
+// apply the items, and remove expired records.
 type Entry struct {
 	// NewLevel is the new feature level that the entry sets, or 0 if the level stays unchanged.
 	NewLevel uint64
@@ -65,8 +65,8 @@ type Item struct {
 // the same scheme.
 const DigestScheme = 1
 
-// DigestReport records the state digest that a majority of voters reported for an earlier entry. It does
-// not change the state. A node whose own digest differs must stop.
+// DigestReport records the state digest that a majority of voters reported for an earlier entry. It
+// does not change the state. A node whose own digest differs must stop.
 type DigestReport struct {
 	Index, Sum uint64
 	Scheme     byte

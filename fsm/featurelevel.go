@@ -51,13 +51,15 @@ const (
 
 // Level 3.
 const (
-	// budgetLevel is the feature level from which an entry has a response budget; see responseBudget.
+	// budgetLevel is the feature level from which an entry has a response budget; see
+	// responseBudget.
 	budgetLevel = 3
 	// jumpLevel is the minimum feature level of a restored state.
 	jumpLevel = 3
 	// monitorLevel is the feature level that adds the monitor permission.
 	monitorLevel = 3
-	// sourcesLevel is the feature level from which the stored response of a message lists its sources.
+	// sourcesLevel is the feature level from which the stored response of a message lists its
+	// sources.
 	sourcesLevel = 3
 	// retentionLevel is the feature level that adds two behaviors: a consumer keeps its redelivery
 	// horizon when a later declaration omits it, and a change of http_key_retention_ms applies to
@@ -80,23 +82,23 @@ const (
 	// sharesLevel is the feature level from which a per-consumer quota also limits each consumer's
 	// share of the inbox's quotas (inbox.Limits.Shares).
 	sharesLevel = 4
-	// protectedQueueLevel is the feature level from which only joining a lock's queue creates a queue
-	// key, and no write changes the owner of one.
+	// protectedQueueLevel is the feature level from which only joining a lock's queue creates a
+	// queue key, and no write changes the owner of one.
 	protectedQueueLevel = 4
 	// operatorLevel is the feature level that adds [ItemRegisterAs], [ExpireClients],
 	// [ResetClockMark] and the quota exemptions of operators' commands.
 	operatorLevel = 4
 	// wallTimeLevel is the feature level from which the state records anchors.
 	wallTimeLevel = 4
-	// stopLevel is the feature level that adds [inbox.Stop], [inbox.Unstop], [inbox.RetryCorrected],
-	// versions, and the rules of [inbox.Limits.TrackLeases].
+	// stopLevel is the feature level that adds [inbox.Stop], [inbox.Unstop],
+	// [inbox.RetryCorrected], versions, and the rules of [inbox.Limits.TrackLeases].
 	stopLevel = 4
 )
 
 // Level 5.
 const (
-	// GenerationsLevel is the feature level from which the archive and the continuous backup may use
-	// formats that divide the finished messages into immutable parts.
+	// GenerationsLevel is the feature level from which the archive and the continuous backup may
+	// use formats that divide the finished messages into immutable parts.
 	GenerationsLevel = 5
 	// batchLevel is the feature level that adds [ProcessBatch].
 	batchLevel = 5
@@ -107,8 +109,8 @@ const (
 	// keptRetentionLevel is the feature level from which an omitted period never shortens
 	// deduplication.
 	keptRetentionLevel = 6
-	// intentLevel is the feature level that adds [inbox.Call.SequenceUnset], [inbox.Call.ElseBranch]
-	// and [inbox.Response.Resolved].
+	// intentLevel is the feature level that adds [inbox.Call.SequenceUnset],
+	// [inbox.Call.ElseBranch] and [inbox.Response.Resolved].
 	intentLevel = 6
 	// importLevel is the feature level that adds [ImportItems].
 	importLevel = 6
@@ -123,7 +125,8 @@ const (
 // Level 8.
 const (
 	// lastingRetentionLevel is the feature level from which undeclared consumers follow a raise of
-	// inbox_retention_ms, and from which an entity lasts while one of its messages waits for an operator.
+	// inbox_retention_ms, and from which an entity lasts while one of its messages waits for an
+	// operator.
 	lastingRetentionLevel = 8
 	// ledgerLevel is the feature level that adds [PutNext], [LessOrEqual], [GreaterOrEqual] and
 	// [Response.Key].

@@ -10,8 +10,8 @@ import (
 // directly follows this byte, and all future versions must keep this layout.
 const raiseLevelVersion = 2
 
-// LevelChange records an increase of the feature level. The state keeps all of them, which shows the
-// level at which a record was written.
+// LevelChange records an increase of the feature level. The state keeps all of them, which shows
+// the level at which a record was written.
 type LevelChange struct {
 	// Level is the new level, at least 2.
 	Level uint64
@@ -19,8 +19,8 @@ type LevelChange struct {
 	Index, Time, Wall uint64
 }
 
-// NewLevelOf returns the new feature level that an encoded entry specifies, or 0 if the entry does not
-// raise the level. It also accepts entries written by later versions.
+// NewLevelOf returns the new feature level that an encoded entry specifies, or 0 if the entry does
+// not raise the level. It also accepts entries written by later versions.
 func NewLevelOf(entry []byte) uint64 {
 	if len(entry) == 0 || entry[0] != raiseLevelVersion {
 		return 0
@@ -32,14 +32,15 @@ func NewLevelOf(entry []byte) uint64 {
 // copies the history before appending, because copies of the state share the history slice.
 func (s *State) raiseLevel(to uint64) {
 	if s.initialized && to > s.Level() {
-		s.levelChanges = append(slices.Clip(s.levelChanges), LevelChange{Level: to, Index: s.index, Time: s.time, Wall: s.entryWall})
+		change := LevelChange{Level: to, Index: s.index, Time: s.time, Wall: s.entryWall}
+		s.levelChanges = append(slices.Clip(s.levelChanges), change)
 		s.applyRetentionSettings()
 		s.applyExpiryRules()
 	}
 }
 
-// appendLevelChanges appends the feature level history. It appends nothing if the level was never raised,
-// which preserves the encoding of the first release.
+// appendLevelChanges appends the feature level history. It appends nothing if the level was never
+// raised, which preserves the encoding of the first release.
 func appendLevelChanges(b []byte, levelChanges []LevelChange) []byte {
 	return canon.AppendLater(b, levelChanges, func(r *LevelChange, b []byte) []byte {
 		for _, n := range [...]uint64{r.Level, r.Index, r.Time, r.Wall} {

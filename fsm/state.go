@@ -92,7 +92,8 @@ func (s *State) Time() uint64 { return s.time }
 // Only [ResetClockMark] lowers it.
 func (s *State) Wall() uint64 { return s.wall }
 
-// Initialized reports whether genesis has been applied. Until then, other commands fail with NotReady.
+// Initialized reports whether genesis has been applied. Until then, other commands fail with
+// NotReady.
 func (s *State) Initialized() bool { return s.initialized }
 
 // ClusterName returns the name that the cluster was initialized with.

@@ -109,7 +109,8 @@ type Limits struct {
 	// DefaultTTL, MinTTL and MaxTTL are the default, minimum and maximum client TTL, in
 	// milliseconds of cluster time.
 	DefaultTTL, MinTTL, MaxTTL uint64
-	// ClientResponseBytes and TotalResponseBytes limit the stored responses per client and in total.
+	// ClientResponseBytes and TotalResponseBytes limit the stored responses per client and in
+	// total.
 	ClientResponseBytes, TotalResponseBytes uint64
 	// TombstoneRetention is the tombstone retention in milliseconds of cluster time.
 	TombstoneRetention uint64

@@ -19,7 +19,8 @@ func (r *Registry) NextTombstoneDue(limits Limits) (Due, bool) {
 	return Due{Deadline: oldest.time + limits.TombstoneRetention, Kind: KindTombstone, ID: oldest.id}, ok
 }
 
-// RemoveDue removes the item that NextClientDue or NextTombstoneDue returned. A removed client leaves a tombstone.
+// RemoveDue removes the item that NextClientDue or NextTombstoneDue returned. A removed client
+// leaves a tombstone.
 func (r *Registry) RemoveDue(due Due, now uint64) {
 	if due.Kind != KindClient {
 		r.dropTombstone(due.ID)
@@ -87,10 +88,11 @@ func (r *Registry) dropTombstone(id uint64) {
 // Restore replaces all clients of a predecessor cluster with tombstones that keep the clients'
 // stored responses. The predecessor is the cluster whose backup this one was restored from.
 //
-// Existing tombstones are also marked with ReasonRestored, so that [Tombstone.RecordedOutcome] never
-// reports NotApplied for them. A recovered log can end with entries that were never committed. If
-// one of those expired a client, the predecessor may have kept that client and applied more of its
-// requests. New clients get IDs above lastID, which must be at least [Registry.LastID].
+// Existing tombstones are also marked with ReasonRestored, so that [Tombstone.RecordedOutcome]
+// never reports NotApplied for them. A recovered log can end with entries that were never
+// committed. If one of those expired a client, the predecessor may have kept that client and
+// applied more of its requests. New clients get IDs above lastID, which must be at least
+// [Registry.LastID].
 func (r *Registry) Restore(now, lastID uint64) {
 	// Both scans read a copy, because they change the table.
 	r.tombstones.Copy().Scan(func(tombstone *Tombstone) bool {

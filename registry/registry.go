@@ -110,8 +110,8 @@ func (r *Registry) EachClient(from uint64, f func(*Client) bool) { r.clients.Asc
 // modify it.
 func (r *Registry) Tombstone(id uint64) (*Tombstone, bool) { return r.tombstones.Get(id) }
 
-// EachResponse calls f for each stored response of a registered client, starting at the given sequence
-// number, until f returns false. The size is the response's quota usage.
+// EachResponse calls f for each stored response of a registered client, starting at the given
+// sequence number, until f returns false. The size is the response's quota usage.
 func (r *Registry) EachResponse(id, from uint64, f func(seq uint64, outcome Outcome, size, term uint64) bool) {
 	r.responses.Ascend(responseKey{id, from}, func(response *storedResponse) bool {
 		if response.client != id {

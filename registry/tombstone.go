@@ -42,9 +42,9 @@ type Tombstone struct {
 	responses []storedResponse
 }
 
-// RecordedOutcome returns the outcome of a request. For sequence numbers below t.First it returns Unknown,
-// because only the client knows those outcomes. If the reason is ReasonRestored, it also returns
-// Unknown for every request that is not recorded as applied.
+// RecordedOutcome returns the outcome of a request. For sequence numbers below t.First it returns
+// Unknown, because only the client knows those outcomes. If the reason is ReasonRestored, it also
+// returns Unknown for every request that is not recorded as applied.
 func (t *Tombstone) RecordedOutcome(seq uint64) Outcome {
 	if seq < t.First {
 		return Unknown

@@ -18,7 +18,8 @@ func WithCredentials(ctx context.Context, c access.Credentials) context.Context 
 	return context.WithValue(ctx, credentialsKey{}, c)
 }
 
-// CredentialsOf returns the caller's credentials, from WithCredentials or from gRPC metadata and TLS state.
+// CredentialsOf returns the caller's credentials, from WithCredentials or from gRPC metadata and
+// TLS state.
 func CredentialsOf(ctx context.Context) access.Credentials {
 	if c, ok := ctx.Value(credentialsKey{}).(access.Credentials); ok {
 		return c

@@ -57,7 +57,8 @@ func checkNodeID(id string, remote *kvoncev1.PeerHello) error {
 	return nil
 }
 
-// ProbeNode is like Probe, but resolves a node ID with StreamOptions.AddressBook, which must be set.
+// ProbeNode is like Probe, but resolves a node ID with StreamOptions.AddressBook, which must be
+// set.
 func (l *StreamLayer) ProbeNode(ctx context.Context, id string) (*kvoncev1.PeerHello, error) {
 	ctx, cancel := l.handshakeContext(ctx)
 	defer cancel()

@@ -365,7 +365,9 @@ func (l *StreamLayer) dial(ctx context.Context, target string, p kvoncev1.PeerHe
 	if l.options.AddressBook == nil {
 		return l.dialAt(ctx, "", target, p)
 	}
-	return tryAddresses(ctx, l.options.AddressBook, target, func(ctx context.Context, addr string) (net.Conn, error) { return l.dialAt(ctx, target, addr, p) })
+	return tryAddresses(ctx, l.options.AddressBook, target, func(ctx context.Context, addr string) (net.Conn, error) {
+		return l.dialAt(ctx, target, addr, p)
+	})
 }
 
 // dialAt connects to an address. If id is not empty, it rejects a node with a different id.

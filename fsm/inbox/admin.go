@@ -29,8 +29,8 @@ func (r *Record) acceptsVerdict(isStopped bool) bool {
 	return isStopped || (mayHaveEffect && r.State != Dead)
 }
 
-// applyVerdict resolves a message and ends its stop, which may be nil. It issues a new fencing token,
-// so that no earlier worker can complete the message.
+// applyVerdict resolves a message and ends its stop, which may be nil. It issues a new fencing
+// token, so that no earlier worker can complete the message.
 func (d *decider) applyVerdict(record *Record, stop *StopRecord) Decision {
 	if uint64(len(d.call.Result)) > d.limits.ResultBytes {
 		return reject(&Problem{ResultTooLarge, d.limits.ResultBytes, "result"})

@@ -77,9 +77,9 @@ type Call struct {
 	Owner [16]byte
 	// Lease is the lease duration in milliseconds, or 0 for the default.
 	Lease uint64
-	// External declares that the work has external side effects. IdempotencyWindow is the downstream idempotency
-	// window in milliseconds. A window of 0 means that the downstream system does not deduplicate, so
-	// no other worker may take over the message.
+	// External declares that the work has external side effects. IdempotencyWindow is the
+	// downstream idempotency window in milliseconds. A window of 0 means that the downstream system
+	// does not deduplicate, so no other worker may take over the message.
 	External          bool
 	IdempotencyWindow uint64
 	// Entity and Sequence define the order of the messages for one entity.
@@ -213,7 +213,8 @@ func (k Kind) allowedFields() uint64 {
 
 func (c *Call) fields() (f uint64) {
 	for i, set := range [...]bool{
-		c.Fingerprint != "", c.Fence != 0, c.Owner != [16]byte{}, c.Lease != 0, c.External, c.IdempotencyWindow != 0, c.Entity != "",
+		c.Fingerprint != "", c.Fence != 0, c.Owner != [16]byte{}, c.Lease != 0, c.External,
+		c.IdempotencyWindow != 0, c.Entity != "",
 		c.Sequence != 0, c.Correlation != "", len(c.Result) > 0, c.RecordFailed, c.NotSent, c.GiveUp, c.Reason != "",
 		c.Verdict != 0, c.Declared, len(c.Payload) > 0, c.PayloadBytes != 0, c.NewMessage != "", c.RedriveKey != "",
 		c.Alone, c.NewFingerprint != "", c.IfVersion != "", c.SequenceUnset, c.ElseBranch,
@@ -265,8 +266,8 @@ type field[T any] struct {
 
 func (c *Call) numbers() [5]field[uint64] {
 	return [...]field[uint64]{
-		{hasFence, &c.Fence, 0}, {hasLease, &c.Lease, 0}, {hasIdempotencyWindow, &c.IdempotencyWindow, 0}, {hasSequence, &c.Sequence, 0},
-		{hasPayloadBytes, &c.PayloadBytes, 0},
+		{hasFence, &c.Fence, 0}, {hasLease, &c.Lease, 0}, {hasIdempotencyWindow, &c.IdempotencyWindow, 0},
+		{hasSequence, &c.Sequence, 0}, {hasPayloadBytes, &c.PayloadBytes, 0},
 	}
 }
 

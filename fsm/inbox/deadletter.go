@@ -12,8 +12,8 @@ func (d *decider) conflict(record *Record) Decision {
 	return d.writeDeadLetter(next, record, responseFor(Conflict, record), Change{})
 }
 
-// writeDeadLetter adds a dead letter to a change, or counts another delivery of an existing one. The
-// record is that of the message which holds the key.
+// writeDeadLetter adds a dead letter to a change, or counts another delivery of an existing one.
+// The record is that of the message which holds the key.
 func (d *decider) writeDeadLetter(next DeadLetter, record *Record, response Response, change Change) Decision {
 	if d.inbox.pinning {
 		next.Entity = cmp.Or(d.call.Entity, record.entityOf(next.Fingerprint), next.Entity)
@@ -24,7 +24,8 @@ func (d *decider) writeDeadLetter(next DeadLetter, record *Record, response Resp
 	} else if problem := d.admitLetter(&next, &change); problem != nil {
 		return reject(problem)
 	}
-	// Another delivery alone keeps the serial number, so an operator's conditional call still applies.
+	// Another delivery alone keeps the serial number, so an operator's conditional call still
+	// applies.
 	isNewRejection := !exists || stored.Retried || stored.Reason != next.Reason
 	if isNewRejection {
 		next.Serial = d.newSerial()

@@ -1,7 +1,8 @@
 package inbox
 
-// process decides a Process call. If the message may run, the decision asks the state machine to run
-// its transaction, and holds the record that is committed together with the transaction's effects.
+// process decides a Process call. If the message may run, the decision asks the state machine to
+// run its transaction, and holds the record that is committed together with the transaction's
+// effects.
 func (d *decider) process() Decision {
 	record, _ := d.inbox.record(&d.call.Key)
 	if decision, isDecided := d.decideExisting(record); isDecided {
@@ -29,8 +30,8 @@ func (d *decider) process() Decision {
 	return d.runTransaction(change)
 }
 
-// runTransaction returns the decision to run the call's transaction, and then to commit a change that
-// completes the message.
+// runTransaction returns the decision to run the call's transaction, and then to commit a change
+// that completes the message.
 func (d *decider) runTransaction(change Change) Decision {
 	return Decision{
 		Response:     responseFor(Processed, change.record),
@@ -180,8 +181,8 @@ func (d *decider) admit(record, next *Record, change *Change, resultBytes int) *
 	return d.ensureConsumer(change)
 }
 
-// admitEntity applies the quota for entities, unless the message's entity exists. It checks the quota
-// first, which usually saves the lookup.
+// admitEntity applies the quota for entities, unless the message's entity exists. It checks the
+// quota first, which usually saves the lookup.
 func (d *decider) admitEntity(next *Record) *Problem {
 	problem := d.checkEntityQuota()
 	if problem == nil {

@@ -16,12 +16,13 @@
 //
 // The package is deterministic, and deciding is separate from changing:
 //
-//  1. The state machine passes each [Call] to [Inbox.Decide], which selects the method for the call's
-//     kind (decide.go).
-//  2. For a delivery, that method responds to a duplicate from its [Record], and admits a new message
-//     (deliver.go). It may also grant a lease (grant.go), skip a superseded message (entityorder.go),
-//     or write a dead letter (deadletter.go). The calls of a grant's holder are in finish.go.
-//  3. If the [Decision] requires it, the state machine runs the message's transaction, and passes the
-//     result to [Decision.Ran].
+//  1. The state machine passes each [Call] to [Inbox.Decide], which selects the method for the
+//     call's kind (decide.go).
+//  2. For a delivery, that method responds to a duplicate from its [Record], and admits a new
+//     message (deliver.go). It may also grant a lease (grant.go), skip a superseded message
+//     (entityorder.go), or write a dead letter (deadletter.go). The calls of a grant's holder are
+//     in finish.go.
+//  3. If the [Decision] requires it, the state machine runs the message's transaction, and passes
+//     the result to [Decision.Ran].
 //  4. [Inbox.Commit] applies the decision's [Change], which has had no effect until then.
 package inbox

@@ -48,8 +48,8 @@ func (d *decider) unexpiredLease(entity string, external bool) *Record {
 	return record
 }
 
-// lostEntity reports whether the record's lease has expired and another message of its entity has started
-// since. Renewing the lease would then let the two overlap, or run out of order.
+// lostEntity reports whether the record's lease has expired and another message of its entity has
+// started since. Renewing the lease would then let the two overlap, or run out of order.
 func (d *decider) lostEntity(record *Record) bool {
 	if !d.limits.TrackLeases || d.at.Time < record.Lease {
 		return false

@@ -30,8 +30,8 @@ func (d *decider) markStale(record, next *Record) Decision {
 	return respond(response).with(change)
 }
 
-// declineUnsequenced reports a message as stale without recording that; see [Call.SequenceUnset]. It
-// releases the caller's grant, if there is one.
+// declineUnsequenced reports a message as stale without recording that; see [Call.SequenceUnset].
+// It releases the caller's grant, if there is one.
 func (d *decider) declineUnsequenced(next *Record) Decision {
 	decision := respond(Response{Status: StaleMessage, SameSequence: true})
 	if d.call.Kind != Complete {

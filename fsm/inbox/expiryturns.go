@@ -17,9 +17,10 @@ func (b *Inbox) DueConsumers(now uint64, limit int) (due []ConsumerKey) {
 	return due
 }
 
-// RemoveDueRun is like [Inbox.RemoveDue] for a run of one consumer's items, which are all of one kind.
-// It returns that kind and their number n, which is 0 only if nothing is due. The run ends once maxItems have expired or maxBytes are freed. It may end
-// earlier, depending on which records are archived, so the caller must repeat the call.
+// RemoveDueRun is like [Inbox.RemoveDue] for a run of one consumer's items, which are all of one
+// kind. It returns that kind and their number n, which is 0 only if nothing is due. The run ends
+// once maxItems have expired or maxBytes are freed. It may end earlier, depending on which records
+// are archived, so the caller must repeat the call.
 func (b *Inbox) RemoveDueRun(c ConsumerKey, now, maxItems, maxBytes uint64) (kind byte, n uint64) {
 	h, ok := b.nextHeadOf(c)
 	if !ok || h.deadline > now {

@@ -78,8 +78,8 @@ func (d *decider) complete() Decision {
 	return d.runTransaction(change)
 }
 
-// abandon decides Abandon and Release calls. The message is released if another attempt is safe, and
-// otherwise becomes uncertain.
+// abandon decides Abandon and Release calls. The message is released if another attempt is safe,
+// and otherwise becomes uncertain.
 func (d *decider) abandon() Decision {
 	record, isHeld := d.heldRecord()
 	if !isHeld {

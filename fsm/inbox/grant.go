@@ -62,8 +62,8 @@ func (d *decider) leaseDuration() (uint64, *Problem) {
 	return d.call.Lease, nil
 }
 
-// checkExternal sets the downstream idempotency window of next, and checks that a lease for external
-// work would end within it. If not, it returns the final decision and true.
+// checkExternal sets the downstream idempotency window of next, and checks that a lease for
+// external work would end within it. If not, it returns the final decision and true.
 func (d *decider) checkExternal(record, next *Record, lease uint64) (Decision, bool) {
 	next.External = true
 	isTakeover := record != nil && record.External
@@ -78,9 +78,9 @@ func (d *decider) checkExternal(record, next *Record, lease uint64) (Decision, b
 	return d.startWindow(next, lease)
 }
 
-// startWindow starts the idempotency window at the first grant that may send a request. The start is
-// the wall time of that grant's own log entry, because the highest wall time may come from a clock
-// that was ahead.
+// startWindow starts the idempotency window at the first grant that may send a request. The start
+// is the wall time of that grant's own log entry, because the highest wall time may come from a
+// clock that was ahead.
 func (d *decider) startWindow(next *Record, lease uint64) (Decision, bool) {
 	next.IdempotencyWindow = d.call.IdempotencyWindow
 	next.FirstTime = d.at.Time
@@ -91,8 +91,8 @@ func (d *decider) startWindow(next *Record, lease uint64) (Decision, bool) {
 	return Decision{}, false
 }
 
-// continueWindow keeps the window of an earlier grant, whose worker may have sent a request. Another
-// attempt is safe only if the downstream system would still recognize it as a duplicate.
+// continueWindow keeps the window of an earlier grant, whose worker may have sent a request.
+// Another attempt is safe only if the downstream system would still recognize it as a duplicate.
 func (d *decider) continueWindow(record, next *Record, lease uint64) (Decision, bool) {
 	next.MaybeSent = record.MaybeSent || record.State == InProgress
 	next.IdempotencyWindow = min(record.IdempotencyWindow, d.call.IdempotencyWindow)

@@ -22,7 +22,8 @@ const (
 	maxLabelBytes = inboxlimits.LabelBytes
 	// maxBlobBytes is the maximum size of a result, stored response or payload.
 	maxBlobBytes = 8 << 20
-	// maxDuration is the maximum retention, lease or idempotency window in milliseconds (100 years).
+	// maxDuration is the maximum retention, lease or idempotency window in milliseconds (100
+	// years).
 	maxDuration = inboxlimits.DurationMs
 	// MaxTime is the maximum timestamp in milliseconds. Adding a duration to it cannot overflow.
 	MaxTime = 1 << 62
@@ -182,8 +183,8 @@ type Record struct {
 	LostGrants, Crashes uint64
 	// LastError is the most recent failure reason. It is empty in completed and stale records.
 	LastError string
-	// IdempotencyWindow is the downstream idempotency window in milliseconds, measured from the first downstream
-	// request. It is 0 if the downstream system does not deduplicate.
+	// IdempotencyWindow is the downstream idempotency window in milliseconds, measured from the
+	// first downstream request. It is 0 if the downstream system does not deduplicate.
 	IdempotencyWindow uint64
 	// FirstTime is the cluster time of the first grant that may have sent a downstream request.
 	FirstTime uint64
@@ -252,7 +253,9 @@ func (r *Record) hasLevel4Fields() bool {
 }
 
 func (r *Record) numbers() [8]*uint64 {
-	return [...]*uint64{&r.Lease, &r.Attempts, &r.IdempotencyWindow, &r.FirstTime, &r.FirstWall, &r.Created, &r.Since, &r.Sequence}
+	return [...]*uint64{
+		&r.Lease, &r.Attempts, &r.IdempotencyWindow, &r.FirstTime, &r.FirstWall, &r.Created, &r.Since, &r.Sequence,
+	}
 }
 
 func (r *Record) flags() [4]*bool {

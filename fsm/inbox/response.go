@@ -59,8 +59,8 @@ func (s Status) Settled() bool {
 	return false
 }
 
-// Response is the response to a call and corresponds to InboxResult in the protocol. The response to
-// the message's transaction is separate; see [Record.Response].
+// Response is the response to a call and corresponds to InboxResult in the protocol. The response
+// to the message's transaction is separate; see [Record.Response].
 type Response struct {
 	Status Status
 	// Fence is the message's current fencing token. If the status is Granted, the token belongs to

@@ -60,8 +60,9 @@ func (d *decider) withdrawRejection(record *Record) Decision {
 }
 
 // replace admits a corrected body in place of the rejected message. Both are the same business
-// event, so the same change closes every other way in which either could take effect: the rejected message's dead letter is marked
-// as replaced, and a dead letter that the corrected body got for its key conflict as retried.
+// event, so the same change closes every other way in which either could take effect: the rejected
+// message's dead letter is marked as replaced, and a dead letter that the corrected body got for
+// its key conflict as retried.
 func (d *decider) replace(record *Record, letter DeadLetter) Decision {
 	if record != nil && record.State != Dead && (record.State != Released || record.External) {
 		return reject(&Problem{KeyTaken, 0, DetailRetried})

@@ -2,8 +2,8 @@ package replica
 
 import "fmt"
 
-// ExclusionKind is a reason why a node must stay out of its cluster. It is also the name of the file
-// that stores the exclusion.
+// ExclusionKind is a reason why a node must stay out of its cluster. It is also the name of the
+// file that stores the exclusion.
 type ExclusionKind string
 
 // A node learns these findings from its peers, so it cannot rely on learning them again after a

@@ -29,8 +29,8 @@ var (
 	ErrBehind = errBehind
 )
 
-// CorruptState corrupts the digest that the replica reports for an entry, as a flipped bit in its state
-// would.
+// CorruptState corrupts the digest that the replica reports for an entry, as a flipped bit in its
+// state would.
 func (r *Replica) CorruptState(index, bits uint64) bool {
 	sum, known := r.machine.digests.at(index)
 	if known {

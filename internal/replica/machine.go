@@ -34,7 +34,8 @@ type machine struct {
 	// stateMu guards the next three fields.
 	stateMu sync.Mutex
 	state   *fsm.State
-	// mutations holds the key changes that have not been published yet, and mutationBytes their size.
+	// mutations holds the key changes that have not been published yet, and mutationBytes their
+	// size.
 	mutations     []fsm.Mutation
 	mutationBytes int
 

@@ -49,7 +49,8 @@ func (m *machine) Restore(r io.ReadCloser) error {
 		return err
 	}
 	m.replay.saved(snapshotOf(view, size), m.replay.cost(), time.Since(began))
-	m.log.Info("snapshot restored", "index", view.Index(), "term", view.Term(), "keys", view.Keys(), "clients", view.Registry().Clients())
+	m.log.Info("snapshot restored", "index", view.Index(), "term", view.Term(),
+		"keys", view.Keys(), "clients", view.Registry().Clients())
 	return nil
 }
 

@@ -47,8 +47,8 @@ func (l *leadership) commitJump(ctx context.Context) error {
 }
 
 // commitMinLevel raises a new cluster, or the data of an older release, to fsm.MinServingLevel.
-// Unlike a later level change, it need not wait for absent members: the handshake rejects any peer that
-// lacks this level, so no such peer can receive the entry.
+// Unlike a later level change, it need not wait for absent members: the handshake rejects any peer
+// that lacks this level, so no such peer can receive the entry.
 //
 // In a new cluster, the same entry enables authentication, so that no crash can separate the two.
 // The genesis entry cannot do that, because it is applied at level 1, which has no users.

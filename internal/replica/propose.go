@@ -60,7 +60,8 @@ type raftLog interface {
 
 // wallClock supplies the wall times of log entries. [ClockMonitor] implements it.
 type wallClock interface {
-	// entryWall returns the wall time for a new entry, in Unix milliseconds. It may query other nodes.
+	// entryWall returns the wall time for a new entry, in Unix milliseconds. It may query other
+	// nodes.
 	entryWall(context.Context) uint64
 }
 
@@ -69,7 +70,8 @@ type wallClock interface {
 //  1. [proposer.Propose] queues it, on the caller's goroutine.
 //  2. [proposer.Run] takes a batch from the queue, and [proposer.propose] passes it to Raft as one
 //     entry.
-//  3. Raft commits the entry and calls [machine.ApplyBatch], whose results resolve the entry's future.
+//  3. Raft commits the entry and calls [machine.ApplyBatch], whose results resolve the entry's
+//     future.
 //  4. [proposer.await], on one goroutine per entry, passes each result to its proposal's [Waiter].
 type proposer struct {
 	log   raftLog
@@ -77,8 +79,8 @@ type proposer struct {
 	clock *clock // supplies cluster time
 	wall  wallClock
 	queue *fairqueue.Queue
-	// builder belongs to the goroutine that executes Run. Only that goroutine takes batches from the
-	// queue and assigns timestamps, so the timestamps are in log order.
+	// builder belongs to the goroutine that executes Run. Only that goroutine takes batches from
+	// the queue and assigns timestamps, so the timestamps are in log order.
 	builder entryBuilder
 	// slots holds one element for each entry in flight, and one while Run waits for a batch.
 	slots chan struct{}
@@ -227,8 +229,8 @@ func (p *proposer) submit(ctx context.Context, batch *fairqueue.Batch, proposals
 	return pending
 }
 
-// await replies to the proposals of an entry once it is applied or has failed, and then releases the
-// entry's slot.
+// await replies to the proposals of an entry once it is applied or has failed, and then releases
+// the entry's slot.
 func (p *proposer) await(ctx context.Context, entry pendingEntry) {
 	took := p.replyWhenApplied(ctx, &entry)
 	if took != fairqueue.NotMeasured {

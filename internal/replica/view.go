@@ -11,7 +11,8 @@ import (
 func (m *machine) View() *fsm.State { return m.view.Load() }
 
 // SinceLastEntry returns how long ago this node applied its newest entry, on the monotonic clock.
-// At least that much time has passed since the cluster time of any view that the caller already has.
+// At least that much time has passed since the cluster time of any view that the caller already
+// has.
 func (r *Replica) SinceLastEntry() time.Duration { return time.Since(*r.machine.advancedAt.Load()) }
 
 // publish makes a copy of the state the new view. The caller must hold stateMu.

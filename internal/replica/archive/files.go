@@ -43,8 +43,8 @@ func newDisk(parent string, o *Options, stalled func(error)) *disk {
 
 func (d *disk) path(name string) string { return d.PathJoin(d.parent, name) }
 
-// writeBudget returns how many bytes one step of cleanup may write. It leaves most of the free space to
-// the Raft log and to Pebble's compactions.
+// writeBudget returns how many bytes one step of cleanup may write. It leaves most of the free
+// space to the Raft log and to Pebble's compactions.
 func (d *disk) writeBudget() uint64 { return d.freeBytes() / 4 }
 
 func (d *disk) freeBytes() uint64 {

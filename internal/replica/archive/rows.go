@@ -105,8 +105,8 @@ func (q *queueRows) indexLastRow() {
 	r.previous, q.last[r.hash] = q.last[r.hash], len(q.rows)
 }
 
-// withCapacity doubles a full slice. The built-in append grows a large slice in much smaller steps, and
-// so copies each element about four times.
+// withCapacity doubles a full slice. The built-in append grows a large slice in much smaller steps,
+// and so copies each element about four times.
 func withCapacity[T any](s []T, n int) []T {
 	if cap(s)-len(s) >= n {
 		return s

@@ -45,8 +45,8 @@ type Proposal struct {
 
 // Waiter is the party that waits for the result of a proposal. Its methods must not block.
 type Waiter interface {
-	// Recheck is called just before the proposal enters the log, and its error rejects the proposal.
-	// Other callers may have overtaken the proposal and changed what admitted it.
+	// Recheck is called just before the proposal enters the log, and its error rejects the
+	// proposal. Other callers may have overtaken the proposal and changed what admitted it.
 	Recheck() error
 	// Reply is called exactly once, with the state machine's result or an error of package replica.
 	// For an upgrade or a tick it is called only on rejection.

@@ -17,8 +17,9 @@ const (
 
 var confKeys = []string{keyTerm, keyVote, keyVoteTerm, keyVoteCandidate}
 
-// VerifyBolt validates the pages of an existing bbolt file, and returns a *CorruptionError if the file
-// is missing or corrupt. Call it before OpenBolt. The file must not be written during the call.
+// VerifyBolt validates the pages of an existing bbolt file, and returns a *CorruptionError if the
+// file is missing or corrupt. Call it before OpenBolt. The file must not be written during the
+// call.
 func VerifyBolt(path string) error {
 	err := boltfile.Verify(path, storeSchema)
 	switch {

@@ -47,8 +47,8 @@ type CheckedLog struct {
 }
 
 // NewCheckedLog wraps the innermost log store. When GetLog cannot read an entry, it calls fatal,
-// with a *CorruptionError if the entry is corrupt. It does so before returning the error, because Raft
-// would panic on that error.
+// with a *CorruptionError if the entry is corrupt. It does so before returning the error, because
+// Raft would panic on that error.
 func NewCheckedLog(inner raft.LogStore, fatal func(error)) *CheckedLog {
 	return &CheckedLog{LogStore: inner, fatal: fatal}
 }

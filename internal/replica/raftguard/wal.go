@@ -85,8 +85,8 @@ func OpenTrackedWAL(dir string, files *inventory.Files) (*WAL, error) {
 	return &WAL{WAL: log, end: end}, nil
 }
 
-// classifyOpenError converts errors for missing or corrupt files into a *CorruptionError. Errors that
-// may be transient, such as running out of file descriptors, are returned unchanged.
+// classifyOpenError converts errors for missing or corrupt files into a *CorruptionError. Errors
+// that may be transient, such as running out of file descriptors, are returned unchanged.
 func classifyOpenError(err error) error {
 	var path *fs.PathError
 	switch {

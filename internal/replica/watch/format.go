@@ -71,7 +71,8 @@ func appendRange(r *Range, b []byte) []byte {
 	return canon.AppendBytes(b, r.End)
 }
 
-// readSaved decodes what [Saved.write] wrote, and keeps the newest changes that fit in historyBytes.
+// readSaved decodes what [Saved.write] wrote, and keeps the newest changes that fit in
+// historyBytes.
 func readSaved(r io.Reader, historyBytes int) (*Saved, error) {
 	frames := frameReader{from: bufio.NewReaderSize(r, ioBufferBytes)}
 	s := &Saved{history: history{limit: historyBytes}}

@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// addressBook tracks the Raft addresses of other nodes. It implements transport.AddressBook. It uses
-// these sources, in order of precedence:
+// addressBook tracks the Raft addresses of other nodes. It implements transport.AddressBook. It
+// uses these sources, in order of precedence:
 //   - The address at which the node last responded.
 //   - The address that the node advertises.
 //   - The membership in the Raft log.

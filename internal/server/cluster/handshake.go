@@ -274,8 +274,8 @@ func (hs *handshake) Retired() error {
 
 // compare stops this node if, according to a peer, this node once acknowledged entries that are now
 // missing from its log. Such a node has lost votes and entries that other nodes rely on, so it
-// rejects all further Raft connections. The exclusion is stored under the lock, so that no handshake
-// completes in the meantime.
+// rejects all further Raft connections. The exclusion is stored under the lock, so that no
+// handshake completes in the meantime.
 func (hs *handshake) compare(h *kvoncev1.PeerHello) error {
 	for _, c := range h.GetConfirmed() {
 		if c.GetNodeId() != hs.config.ID || hs.replica == nil || hs.exitErr != nil {

@@ -16,8 +16,8 @@ import (
 // markTimeout is how long a failing node waits for a stalled disk to store an exclusion.
 const markTimeout = 5 * time.Second
 
-// exclusionMark is the content of an exclusion's file. The file is in the Raft directory, so that it
-// moves with the data that it judges: a recovery sets both aside, and the latest data replaces
+// exclusionMark is the content of an exclusion's file. The file is in the Raft directory, so that
+// it moves with the data that it judges: a recovery sets both aside, and the latest data replaces
 // both.
 type exclusionMark struct {
 	Cluster ID     `json:"cluster"` // zero if the node had not learned the cluster id yet
@@ -28,8 +28,8 @@ func (d *Dir) exclusionPath(kind replica.ExclusionKind) string {
 	return filepath.Join(d.raft(), string(kind))
 }
 
-// StoreExclusion stores the replica.Exclusion in err, and returns the error with which the node must
-// exit. It returns any other error unchanged.
+// StoreExclusion stores the replica.Exclusion in err, and returns the error with which the node
+// must exit. It returns any other error unchanged.
 func (d *Dir) StoreExclusion(err error) error {
 	v, ok := errors.AsType[*replica.Exclusion](err)
 	if !ok {

@@ -38,8 +38,8 @@ func (r *running) watchFiles(ctx context.Context, k *replica.Replica) {
 }
 
 // haltOrExit handles a fatal error. A node that has lost files must not exit, because its memory
-// may be the last copy of the data. An exclusion is the exception: other nodes then have better data,
-// and this node must stop serving reads and backups.
+// may be the last copy of the data. An exclusion is the exception: other nodes then have better
+// data, and this node must stop serving reads and backups.
 func (r *running) haltOrExit(err error) {
 	replica.LogGoroutinesIfStuck(r.log, err)
 	_, excluded := errors.AsType[*replica.Exclusion](err)

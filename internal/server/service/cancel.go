@@ -40,9 +40,9 @@ func cancellationOf(write *fsm.Request) *fsm.Request {
 }
 
 // rejectByCancelling proposes the cancellation of a registered client's write instead of the write,
-// and then replies with the given rejection. A rejection outside the log could not be final, because
-// another attempt may be in flight. The cancellation returns the stored response if the write has
-// run, and otherwise ensures that it never does.
+// and then replies with the given rejection. A rejection outside the log could not be final,
+// because another attempt may be in flight. The cancellation returns the stored response if the
+// write has run, and otherwise ensures that it never does.
 func (h *requestHandler) rejectByCancelling(rejection *kvoncev1.Response, write replica.Proposal, reply replyFunc) {
 	h.replica.Propose(replica.Proposal{
 		Caller:   write.Caller,

@@ -38,7 +38,8 @@ func (h *requestHandler) handleGrowthOnFullDisk(
 		// The whole batch is rejected. Duplicates in it succeed when the client sends them singly.
 		h.rejectGrowth(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL), proposal, reply)
 	case command.Kind == fsm.ImportItems && isUnregistered:
-		// An operator must see this, so the outcome stays NOT_APPLIED, which the client does not retry.
+		// An operator must see this, so the outcome stays NOT_APPLIED, which the client does not
+		// retry.
 		h.budgets.Disk.Add(1)
 		reply(diskFullResponse(diskFull, kvoncev1.Code_INBOX_FULL))
 	case command.Inbox == nil:

@@ -25,9 +25,9 @@ func isSmallRead(m *kvoncev1.Read) bool {
 		((r.GetLimit() > 0 && r.GetLimit() <= smallReadKeys) || string(r.GetEnd()) == string(r.GetStart())+"\x00")
 }
 
-// queryLeaderIfLate also sends a linearizable read to the leader, unless the returned function is called
-// soon with the local response. The first response is used, except that the leader's errors are
-// ignored. A lock holder must keep reading its key, even through a follower that is far behind.
+// queryLeaderIfLate also sends a linearizable read to the leader, unless the returned function is
+// called soon with the local response. The first response is used, except that the leader's errors
+// are ignored. A lock holder must keep reading its key, even through a follower that is far behind.
 func (h *requestHandler) queryLeaderIfLate(
 	creds access.Credentials, m *kvoncev1.Read, reply replyFunc,
 ) replyFunc {

@@ -23,8 +23,8 @@ type Identity struct {
 	// Exposed reports whether other machines can currently reach the node without TLS. If Exposed
 	// is nil, the node is never reachable without TLS.
 	Exposed func() bool
-	// CertificateExpiry returns the expiry time of the node's certificate. If it is nil or returns the
-	// zero time, the node has no certificate.
+	// CertificateExpiry returns the expiry time of the node's certificate. If it is nil or returns
+	// the zero time, the node has no certificate.
 	CertificateExpiry func() time.Time
 	// Handshakes counts the clients' queued and dropped TLS handshakes. It may be nil.
 	Handshakes func() (waiting int, dropped uint64)

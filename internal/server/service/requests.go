@@ -15,8 +15,8 @@ import (
 
 // replyFunc sends the response to one request. It must be called exactly once, from any goroutine.
 //
-// A step that must act when the request ends wraps the function. A method that takes a replyFunc and
-// returns an error has not called the function if the error is not nil, so its caller must.
+// A step that must act when the request ends wraps the function. A method that takes a replyFunc
+// and returns an error has not called the function if the error is not nil, so its caller must.
 type replyFunc = func(*kvoncev1.Response)
 
 // requestHandler executes client requests against a replica. It is safe for concurrent use.

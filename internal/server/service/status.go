@@ -112,7 +112,8 @@ type Stats struct {
 	PlainTextExposed bool
 	// OpenToAll reports that other machines can reach the node and authentication is disabled.
 	OpenToAll bool
-	// CertificateExpiry is the expiry time of the node's certificate, or the zero time if it has none.
+	// CertificateExpiry is the expiry time of the node's certificate, or the zero time if it has
+	// none.
 	CertificateExpiry time.Time
 	// HandshakesWaiting and HandshakesDropped describe the queue of clients' TLS handshakes.
 	HandshakesWaiting int
@@ -191,7 +192,8 @@ func (h *requestHandler) fillStats(out *Stats) {
 	r := view.Registry()
 	out.Started, out.Stats = true, h.replica.Stats()
 	out.Revision, out.Keys, out.KeySpaceBytes = view.Revision(), uint64(view.Keys()), view.KeySpaceBytes()
-	out.Clients, out.Tombstones, out.Responses, out.ResponseBytes = uint64(r.Clients()), uint64(r.Tombstones()), uint64(r.Responses()), r.ResponseBytes()
+	out.Clients, out.Tombstones = uint64(r.Clients()), uint64(r.Tombstones())
+	out.Responses, out.ResponseBytes = uint64(r.Responses()), r.ResponseBytes()
 	out.Forwarded = h.leaderLink.forwarded.Load()
 	out.Replayed, out.FeatureLevel, out.ClusterTime = h.replayed.Load(), view.Level(), time.Duration(view.Time())*time.Millisecond
 	out.Inbox, out.Deliveries = view.Inbox().Stats(), h.delivered.read()

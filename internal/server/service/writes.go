@@ -63,8 +63,8 @@ type wireRequest interface {
 	GetCommand() *kvoncev1.Command
 }
 
-// requestOf validates a request, and converts it to its form in the log. That form holds the encoded
-// command, so requestOf also returns the decoded one.
+// requestOf validates a request, and converts it to its form in the log. That form holds the
+// encoded command, so requestOf also returns the decoded one.
 func requestOf(m wireRequest) (fsm.Request, fsm.Command, error) {
 	salt, err := saltOf(m.GetSalt())
 	if err != nil {

@@ -28,8 +28,8 @@ func HashOf(token string) Hash {
 	return Hash(sum[:])
 }
 
-// CredentialsOf builds credentials from an Authorization header (RFC 6750, section 2.1) and the common
-// name of a verified client certificate. Either may be empty.
+// CredentialsOf builds credentials from an Authorization header (RFC 6750, section 2.1) and the
+// common name of a verified client certificate. Either may be empty.
 func CredentialsOf(authorization, certificate string) Credentials {
 	c := Credentials{Name: certificate}
 	scheme, token, _ := strings.Cut(strings.TrimSpace(authorization), " ")
@@ -61,8 +61,9 @@ func (r *Rules) UserOf(c Credentials, now uint64) (*User, bool) {
 	return &r.Users[i], true
 }
 
-// Diagnose explains why [Rules.UserOf] rejected the credentials. The text goes to an unauthenticated
-// caller, so it describes only what that caller sent, and never names the owner of a token.
+// Diagnose explains why [Rules.UserOf] rejected the credentials. The text goes to an
+// unauthenticated caller, so it describes only what that caller sent, and never names the owner of
+// a token.
 func (r *Rules) Diagnose(c Credentials) string {
 	_, stored := find(r.Tokens, string(c.Token))
 	switch {

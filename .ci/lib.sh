@@ -7,6 +7,8 @@ ci=$PWD/.ci
 requirements=$ci/requirements
 kafka_pom=$ci/kafka/pom.xml
 
+. "$ci/skips.sh"
+
 # install_once NAME CONTENTS COMMAND... runs a command that installs $brokers/NAME, unless that
 # directory already has these contents. It first removes any other or incomplete installation.
 install_once() {

@@ -19,6 +19,7 @@ func TestShellBlocksHaveMarkers(t *testing.T) {
 	tests := testSources(t)
 	ci := doctest.Read(t, ".ci/run") + doctest.Read(t, ".ci/tests.sh") + doctest.Read(t, ".ci/sdk") +
 		doctest.Read(t, ".ci/dependent") + doctest.Read(t, ".github/workflows/ci.yml")
+	ci = strings.ReplaceAll(ci, "go_test ", "go test ") // That function only adds -v, and checks the output.
 	for _, page := range checkedPages(t, "README.md", "CONTRIBUTING.md") {
 		for _, b := range doctest.AllBlocks(t, page) {
 			if b.Language == "sh" {

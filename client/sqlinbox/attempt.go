@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// maxStrikes is how many transient errors a message may have while other messages succeed,
+	// maxAttributedErrors is how many transient errors a message may have while other messages succeed,
 	// before they count as its failures.
-	maxStrikes = 10
+	maxAttributedErrors = 10
 	// quietWaits is how many waits in a row are normal under contention, and not worth a warning.
 	quietWaits = 3
 	// lostAfter is how long a live attempt gets to record its end, before it counts as lost.
@@ -29,21 +29,21 @@ type task struct {
 	supervisor consume.Supervisor
 	// name identifies the latest tracked attempt in the failures table. It is nil until the task
 	// has written there. rival is the name of another task's attempt that was last found running.
-	name, rival []byte
+	attemptID, otherAttemptID []byte
 	// running reports that the failures table may show that attempt as running, and alone how it
 	// ran.
-	running, alone          bool
-	waits, excused, strikes int
-	counted                 uint64 // the failures in the failures table, when the task last wrote there
-	lastHealth              int64  // the worker's health after the task's latest transient error
+	recordedAsRunning, runsAlone               bool
+	waits, uncountedFailures, attributedErrors int
+	countedFailures                            uint64 // the failures in the failures table, when the task last wrote there
+	lastBalance                                int64  // the worker's health after the task's latest transient error
 	// resume, if set, records a failure that the database could not take. It replaces the next attempt.
-	resume func(context.Context) consume.Attempt
+	pendingStep func(context.Context) consume.Attempt
 }
 
 func (t *task) attempt(ctx context.Context) consume.Attempt {
 	start := time.Now()
 	result := t.trackAndApply(ctx)
-	if t.running { // If this fails, the next attempt tries again. Otherwise the attempt looks lost.
+	if t.recordedAsRunning { // If this fails, the next attempt tries again. Otherwise the attempt looks lost.
 		_ = t.updateFailures(ctx, t.endAttempt)
 	}
 	if (result.Action == consume.ActionUncertain && t.message.Entity != "") || isUnsetSequence(result.Err) {
@@ -57,25 +57,25 @@ func (t *task) attempt(ctx context.Context) consume.Attempt {
 // conclude reports the result of an attempt, and returns it.
 func (t *task) conclude(result consume.Attempt, start time.Time) consume.Attempt {
 	if result.Applied {
-		t.health.Add(1)
+		t.successBalance.Add(1)
 	}
-	if result.Err != consume.ErrNotAlone && result.Err != errRival {
+	if result.Err != consume.ErrNotAlone && result.Err != errOtherAttemptRunning {
 		t.report(&t.message, !result.Applied, result.Err, start)
 	}
 	return result
 }
 
 func (t *task) trackAndApply(ctx context.Context) consume.Attempt {
-	if resume := t.resume; resume != nil {
-		t.resume = nil
+	if resume := t.pendingStep; resume != nil {
+		t.pendingStep = nil
 		return resume(ctx)
 	}
 	if t.supervisor.Tracked() {
 		switch rejection, err := t.track(ctx); {
 		case err != nil:
 			return t.resultOf(err)
-		case rejection == errRival:
-			return consume.Attempt{Action: consume.ActionWait, Err: errRival, Delay: lostAfter, Routine: true}
+		case rejection == errOtherAttemptRunning:
+			return consume.Attempt{Action: consume.ActionWait, Err: errOtherAttemptRunning, Delay: lostAfter, Routine: true}
 		case errors.Is(rejection, consume.ErrNotAlone):
 			return consume.Attempt{Action: consume.ActionWait, Err: consume.ErrNotAlone}
 		case rejection != nil:
@@ -86,11 +86,11 @@ func (t *task) trackAndApply(ctx context.Context) consume.Attempt {
 	switch {
 	case err == nil:
 		return consume.Attempt{Action: consume.ActionAck, Applied: true}
-	case !handled || ctx.Err() != nil || stops(err):
+	case !handled || ctx.Err() != nil || isConfigurationError(err):
 		return t.resultOf(err)
 	case sqldb.IsNodeDown(err) && !t.replaying:
 		return t.wait(err)
-	case t.mayPassOnRetry(err) && !t.strike():
+	case t.mayPassOnRetry(err) && !t.recordTransientError():
 		return t.wait(err)
 	}
 	return t.fail(ctx, err)
@@ -101,11 +101,11 @@ func (t *task) apply(ctx context.Context) (handled bool, err error) {
 	r := t.newRecord(&t.message)
 	r.canDeadLetter = true
 	handled, err = t.applyMessage(ctx, messageTx{record: r, handler: t.handler, prepared: t.prepared,
-		interrupted: t.interrupted, deletesFailures: t.name != nil})
+		interrupted: t.interrupted, deletesFailures: t.attemptID != nil})
 	if err != nil {
 		return handled, err
 	}
-	t.running = false
+	t.recordedAsRunning = false
 	return handled, r.stale
 }
 
@@ -122,16 +122,16 @@ func (t *task) interrupted() error {
 // strike records a transient error, and reports whether the message is to blame. Under contention
 // or in an outage, errors outnumber successes, so no message collects strikes. A replay must end
 // even if no other message succeeds, so there every error is a strike.
-func (t *task) strike() bool {
-	othersSucceed := t.health.Load() > t.lastHealth
-	t.lastHealth = t.health.Add(-1)
+func (t *task) recordTransientError() bool {
+	othersSucceed := t.successBalance.Load() > t.lastBalance
+	t.lastBalance = t.successBalance.Add(-1)
 	if othersSucceed {
 		t.waits = min(t.waits, quietWaits) // The database works, so there is no reason to back off further.
 	} else if !t.replaying {
 		return false
 	}
-	t.strikes++
-	return t.strikes > maxStrikes
+	t.attributedErrors++
+	return t.attributedErrors > maxAttributedErrors
 }
 
 // resultOf returns the result for an error that is not a failure of the message.
@@ -145,13 +145,13 @@ func (t *task) resultOf(err error) consume.Attempt {
 		return consume.Attempt{Action: consume.ActionAck, Err: err}
 	case code == codeUncertain:
 		return consume.Attempt{Action: consume.ActionUncertain, Err: err}
-	case stops(err):
+	case isConfigurationError(err):
 		return consume.Attempt{Action: consume.ActionStop, Err: err}
 	}
 	return t.wait(err)
 }
 
-func stops(err error) bool {
+func isConfigurationError(err error) bool {
 	return codeOf(err) == consume.CodeInvalidOption || codeOf(err) == sqldb.CodeNotAllowed
 }
 

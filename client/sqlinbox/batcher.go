@@ -81,7 +81,7 @@ func (b *batcher) newTask(t *task) consume.Task {
 // message's rows could otherwise make it lose until that counts as its failure. After a lock timeout,
 // it would only hold back the batches while it waits again.
 func (b *batcher) retryAlone(ctx context.Context, t *task, previous error) consume.Attempt {
-	if t.strikes > 0 && previous != nil && strings.HasPrefix(sqldb.ErrorText(previous), "SQLSTATE 40") {
+	if t.attributedErrors > 0 && previous != nil && strings.HasPrefix(sqldb.ErrorText(previous), "SQLSTATE 40") {
 		defer b.takeTurn()()
 	}
 	return b.attemptAlone(ctx, t)
@@ -221,7 +221,7 @@ func (b *batcher) split(ctx context.Context, members []*member, err error, start
 		b.log.Warn("a batch failed; its messages are tried in smaller batches or alone", "messages", len(members), "err", err)
 	}
 	slow := time.Since(start) >= batchPatience || errors.Is(err, context.DeadlineExceeded)
-	if slow || codeOf(err) == consume.CodeUnavailable || b.db.IsTransient(err) || stops(err) {
+	if slow || codeOf(err) == consume.CodeUnavailable || b.db.IsTransient(err) || isConfigurationError(err) {
 		sendAlone(members)
 		return
 	}

@@ -22,8 +22,8 @@ type failures struct {
 }
 
 var (
-	errUnclaimed = errors.New("the claim is rolled back")
-	errRival     = errors.New("another attempt has not recorded its end")
+	errUnclaimed           = errors.New("the claim is rolled back")
+	errOtherAttemptRunning = errors.New("another attempt has not recorded its end")
 )
 
 // housekeepWithGrace lets the task record the end of an attempt during a shutdown.
@@ -50,8 +50,8 @@ func (t *task) checkUndecided(ctx context.Context) error {
 
 // updateFailures changes the message's row in the failures table.
 func (t *task) updateFailures(ctx context.Context, change func(*failures)) error {
-	if t.name == nil {
-		t.name = newToken()
+	if t.attemptID == nil {
+		t.attemptID = newToken()
 	}
 	var f failures
 	err := t.housekeepWithGrace(ctx, func(s session) error {
@@ -66,9 +66,9 @@ func (t *task) updateFailures(ctx context.Context, change func(*failures)) error
 		return err
 	})
 	if err == nil {
-		t.counted = uint64(f.count)
+		t.countedFailures = uint64(f.count)
 	}
-	t.running = bytes.Equal(f.running, t.name) || (t.running && err != nil)
+	t.recordedAsRunning = bytes.Equal(f.running, t.attemptID) || (t.recordedAsRunning && err != nil)
 	return err
 }
 
@@ -79,16 +79,16 @@ func (t *task) track(ctx context.Context) (rejection, err error) {
 	if err := t.checkUndecided(ctx); err != nil {
 		return nil, err
 	}
-	if t.running {
+	if t.recordedAsRunning {
 		if err := t.updateFailures(ctx, t.endAttempt); err != nil {
 			return nil, err
 		}
 	}
-	t.name, t.alone = newToken(), t.supervisor.Alone()
+	t.attemptID, t.runsAlone = newToken(), t.supervisor.Alone()
 	err = t.updateFailures(ctx, func(f *failures) {
 		if len(f.running) > 0 {
-			if !bytes.Equal(f.running, t.rival) {
-				t.rival, rejection = f.running, errRival
+			if !bytes.Equal(f.running, t.otherAttemptID) {
+				t.otherAttemptID, rejection = f.running, errOtherAttemptRunning
 				return
 			}
 			f.history.Lost++
@@ -98,7 +98,7 @@ func (t *task) track(ctx context.Context) (rejection, err error) {
 		}
 		f.running, f.alone = nil, false
 		if rejection = t.supervisor.Admit(f.history); rejection == nil {
-			f.running, f.alone = t.name, t.alone
+			f.running, f.alone = t.attemptID, t.runsAlone
 		}
 	})
 	return rejection, err
@@ -106,11 +106,11 @@ func (t *task) track(ctx context.Context) (rejection, err error) {
 
 // endAttempt withdraws the loss if the attempt was so slow that another task has counted it.
 func (t *task) endAttempt(f *failures) {
-	if bytes.Equal(f.running, t.name) {
+	if bytes.Equal(f.running, t.attemptID) {
 		f.running, f.alone = nil, false
-	} else if t.running && f.history.Lost > 0 {
+	} else if t.recordedAsRunning && f.history.Lost > 0 {
 		f.history.Lost--
-		if t.alone && f.history.Crashes > 0 {
+		if t.runsAlone && f.history.Crashes > 0 {
 			f.history.Crashes--
 		}
 	}
@@ -131,7 +131,7 @@ func (t *task) fail(ctx context.Context, err error) consume.Attempt {
 		}
 	}
 	t.waits = 0
-	consequence := t.supervisor.Judge(cause, t.counted)
+	consequence := t.supervisor.Judge(cause, t.countedFailures)
 	if consequence == consume.RejectMessage {
 		return t.reject(ctx, cause)
 	}
@@ -144,7 +144,7 @@ func (t *task) fail(ctx context.Context, err error) consume.Attempt {
 func (t *task) postpone(err error, step func(context.Context) consume.Attempt) consume.Attempt {
 	result := t.resultOf(err)
 	if result.Action == consume.ActionWait {
-		t.resume = step
+		t.pendingStep = step
 	}
 	return result
 }
@@ -161,8 +161,8 @@ func (t *task) recordFailure(ctx context.Context, cause error, consequence consu
 	})
 	switch {
 	case consequence == consume.ExcuseFailure: // The row only informs an operator, so its error is ignored.
-		t.excused++
-		count = t.excused
+		t.uncountedFailures++
+		count = t.uncountedFailures
 	case err != nil && outermost(err).Outcome == consume.Unknown: // Repeating it could count the failure twice.
 		return t.resultOf(err)
 	case err != nil:
@@ -191,7 +191,7 @@ func (t *task) reject(ctx context.Context, reason error) consume.Attempt {
 		return err
 	})
 	if err == nil {
-		t.running = false
+		t.recordedAsRunning = false
 		err = &consume.Error{Op: op, Code: codeDead, Outcome: consume.NotApplied, Cause: mask(reason)}
 	}
 	return t.postpone(err, func(ctx context.Context) consume.Attempt { return t.reject(ctx, reason) })

@@ -118,7 +118,7 @@ func (c *processCall) shouldRetry(handled bool, err error) bool {
 	switch {
 	case !handled: // The message cannot be the cause, and many loops would skip it after an error.
 		return codeOf(err) == consume.CodeUnavailable
-	case stops(err):
+	case isConfigurationError(err):
 		return false
 	case sqldb.IsNodeDown(err):
 		return true

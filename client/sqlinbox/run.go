@@ -79,8 +79,8 @@ type worker struct {
 	batcher   *batcher // nil unless messages share transactions
 	replaying bool
 	prepared  preparedStatements
-	// health is the number of applied messages minus the number of transient errors.
-	health atomic.Int64
+	// successBalance is the number of applied messages minus the number of transient errors.
+	successBalance atomic.Int64
 }
 
 func (x *Inbox) newWorker(ctx context.Context, h Handler) *worker {

@@ -42,7 +42,7 @@ func (t *Tx) checkIsolation(ctx context.Context, level sql.IsolationLevel) error
 // warnOfSharedSnapshot asks for a decision, because neither level suits every program: read committed
 // has no gap locks.
 func (t *Tx) warnOfSharedSnapshot() {
-	if t.db.Dialect == sqldb.MySQL && t.chosen == sql.LevelDefault {
+	if t.db.Dialect == sqldb.MySQL && t.configuredIsolation == sql.LevelDefault {
 		t.db.WarnOnce("at MySQL's default isolation level, all joined statements of a handler read one snapshot, so a " +
 			"read after a lock can miss recent commits; choose a level with sqlinbox.WithIsolation, usually read committed")
 	}

@@ -100,8 +100,8 @@ func (p *Savepoint) create() error {
 		return nil
 	}
 	t := p.scope.Tx
-	t.named++
-	name := "kvonce_join_" + strconv.Itoa(t.named)
+	t.savepointCount++
+	name := "kvonce_join_" + strconv.Itoa(t.savepointCount)
 	if err := t.exec("SAVEPOINT " + name); err != nil {
 		return err
 	}

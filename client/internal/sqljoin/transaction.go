@@ -18,7 +18,7 @@ type Tx struct {
 	conn *sql.Conn
 	tx   *sql.Tx
 	// chosen is the inbox's option, and isolation also the database's default once that is known.
-	chosen sql.IsolationLevel
+	configuredIsolation sql.IsolationLevel
 
 	ended       chan struct{}
 	committed   bool      // final once ended is closed
@@ -28,22 +28,22 @@ type Tx struct {
 	reserved atomic.Bool  // see Reserve
 
 	// turn is held for each statement, and guards the remaining fields.
-	turn       chan struct{}
-	handling   context.Context // of the outermost handler
-	isolation  sql.IsolationLevel
-	reader     Reader       // of the latest query
-	savepoints []*Savepoint // those that exist in the database, oldest first
-	named      int
-	disconnect func() // set by a native driver
-	exposed    bool   // whether the handler has the native connection itself
-	lostWrite  bool   // whether a rollback has undone a statement outside its savepoint
+	turn           chan struct{}
+	handling       context.Context // of the outermost handler
+	isolation      sql.IsolationLevel
+	reader         Reader       // of the latest query
+	savepoints     []*Savepoint // those that exist in the database, oldest first
+	savepointCount int
+	disconnect     func() // set by a native driver
+	exposed        bool   // whether the handler has the native connection itself
+	lostWrite      bool   // whether a rollback has undone a statement outside its savepoint
 	// hiddenWrites is set once the handler has a prepared statement that may write without a turn.
 	hiddenWrites bool
 }
 
 // New returns the shared form of tx. Call End after the commit or rollback.
 func New(db sqldb.DB, conn *sql.Conn, tx *sql.Tx, isolation sql.IsolationLevel) *Tx {
-	return &Tx{db: db, conn: conn, tx: tx, chosen: isolation, isolation: isolation,
+	return &Tx{db: db, conn: conn, tx: tx, configuredIsolation: isolation, isolation: isolation,
 		afterCommit: Callbacks{Warn: db.Warn}, ended: make(chan struct{}), turn: make(chan struct{}, 1)}
 }
 

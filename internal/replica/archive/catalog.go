@@ -25,11 +25,11 @@ type catalog struct {
 	metadata  atomic.Pointer[metadata]
 	leftovers []string // guarded by the writing mutex
 
-	reading     sync.RWMutex // a read lock keeps generations from leaving the list
-	generations atomic.Pointer[[]*generation]
-	lastNumber  atomic.Uint64
-	cataloged   atomic.Bool          // whether the catalog has replaced the serial file
-	quota       atomic.Pointer[Size] // nil until the cluster is known to allow generations
+	reading        sync.RWMutex // a read lock keeps generations from leaving the list
+	generations    atomic.Pointer[[]*generation]
+	lastNumber     atomic.Uint64
+	hasCatalogFile atomic.Bool          // whether the catalog has replaced the serial file
+	quota          atomic.Pointer[Size] // nil until the cluster is known to allow generations
 
 	compactionDue atomic.Bool
 }
@@ -42,7 +42,7 @@ func newCatalog(o *Options, d *disk, h *health) *catalog {
 }
 
 // exists reports whether anything was ever written.
-func (c *catalog) exists() bool { return c.cataloged.Load() || len(c.list()) > 0 }
+func (c *catalog) exists() bool { return c.hasCatalogFile.Load() || len(c.list()) > 0 }
 
 func (c *catalog) diskBytes() (n uint64) {
 	for _, g := range c.list() {
@@ -81,7 +81,7 @@ func (c *catalog) change(f func() error) error {
 
 // rootFile returns the name of the file that records the last write.
 func (c *catalog) rootFile() string {
-	if c.cataloged.Load() {
+	if c.hasCatalogFile.Load() {
 		return catalogFile
 	}
 	return serialFile
@@ -107,7 +107,7 @@ func (c *catalog) readCatalog() (*storedCatalog, error) {
 	case stored.owner != c.options.Owner:
 		return nil, corrupt("it belongs to another data directory")
 	}
-	c.cataloged.Store(true)
+	c.hasCatalogFile.Store(true)
 	return stored, nil
 }
 
@@ -125,7 +125,7 @@ func (c *catalog) openExisting(discardIncoming func(idle time.Duration)) error {
 		return err
 	}
 	full := c.disk.writeBudget() < databaseBytes*uint64(len(stored.entries)) // opening writes files
-	if full && c.cataloged.Load() && !slices.ContainsFunc(stored.entries, c.disk.isMissing) {
+	if full && c.hasCatalogFile.Load() && !slices.ContainsFunc(stored.entries, c.disk.isMissing) {
 		discardIncoming(0)
 		c.removeLeftovers()
 	}
@@ -137,7 +137,7 @@ func (c *catalog) openExisting(discardIncoming func(idle time.Duration)) error {
 		if err != nil {
 			return fmt.Errorf("%w (in %s)", err, g.dir)
 		}
-		if !c.cataloged.Load() {
+		if !c.hasCatalogFile.Load() {
 			stored.metadata = *m
 		}
 		// A crash may have come between a write and the catalog.
@@ -168,7 +168,7 @@ func (c *catalog) findLeftovers(stored *storedCatalog) error {
 		unlisted := ok && !slices.ContainsFunc(stored.entries, func(e catalogEntry) bool { return e.number == number })
 		if unlisted && number > 0 {
 			stored.lastNumber, c.leftovers = max(stored.lastNumber, number), append(c.leftovers, name)
-		} else if c.cataloged.Load() && (unlisted || name == serialFile) {
+		} else if c.hasCatalogFile.Load() && (unlisted || name == serialFile) {
 			c.leftovers = append(c.leftovers, name)
 		}
 	}
@@ -214,7 +214,7 @@ func (c *catalog) saveCatalog(m metadata, list []*generation) error {
 	if err := c.disk.replaceFile(c.disk.path(catalogFile), writeBytes(c.catalogOf(m, list).encode())); err != nil {
 		return err
 	}
-	if c.cataloged.Swap(true) {
+	if c.hasCatalogFile.Swap(true) {
 		return nil
 	}
 	return c.disk.RemoveAll(c.disk.path(serialFile))

@@ -28,7 +28,7 @@ func (a Size) reaches(limit Size) bool { return a.Records >= limit.Records || a.
 
 func (s *pebbleStore) UseGenerations(quota Size) { s.catalog.quota.Store(&quota) }
 
-func (c *catalog) usesGenerations() bool { return c.quota.Load() != nil || c.cataloged.Load() }
+func (c *catalog) usesGenerations() bool { return c.quota.Load() != nil || c.hasCatalogFile.Load() }
 
 func (o *Options) batchRecords() uint64 { return cmp.Or(o.BatchRecords, BatchRecords) }
 

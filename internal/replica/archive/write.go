@@ -258,7 +258,7 @@ func (w *writer) record() error {
 	if w.db.stage() == stageClosed {
 		defer c.compactionDue.Store(true)
 	}
-	if w.db.number == 0 && !c.cataloged.Load() {
+	if w.db.number == 0 && !c.hasCatalogFile.Load() {
 		return c.disk.writeSerial(w.serial)
 	}
 	return c.saveCatalog(w.metadata, c.list())

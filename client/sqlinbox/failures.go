@@ -149,7 +149,8 @@ func (t *task) postpone(err error, step func(context.Context) consume.Attempt) c
 	return result
 }
 
-// recordFailure counts or excuses a failure, and rejects the message at its attempt limit.
+// recordFailure stores a failure, and rejects the message if it counts and reaches the attempt
+// limit.
 func (t *task) recordFailure(ctx context.Context, cause error, consequence consume.Consequence) consume.Attempt {
 	var count int
 	err := t.updateFailures(ctx, func(f *failures) {

@@ -2,107 +2,139 @@ package httponce
 
 import "net/http"
 
+// closeNotifier is the deprecated [http.CloseNotifier], which older handlers still use.
+type closeNotifier interface{ CloseNotify() <-chan bool }
+
 // Writer returns r as a writer with the same optional interfaces as the underlying writer.
 // Handlers detect these with type assertions and behave differently if they are missing.
+//
+// A type's methods are fixed at compile time, so each of the 16 combinations needs its own type.
 func (r *Response) Writer() http.ResponseWriter {
 	_, flushes := r.inner.(http.Flusher)
 	_, hijacks := r.inner.(http.Hijacker)
 	pusher, pushes := r.inner.(http.Pusher)
-	//lint:ignore SA1019 older handlers still use http.CloseNotifier
-	notifier, notifies := r.inner.(http.CloseNotifier)
-	switch [...]bool{flushes, hijacks, pushes, notifies} {
-	case [...]bool{true, false, false, false}:
-		return struct {
-			*Response
-			flusher
-		}{r, flusher{r}}
-	case [...]bool{false, true, false, false}:
-		return struct {
-			*Response
-			hijacker
-		}{r, hijacker{r}}
-	case [...]bool{true, true, false, false}:
+	notifier, notifies := r.inner.(closeNotifier)
+	switch {
+	case pushes && notifies:
+		return r.pushingNotifyingWriter(flushes, hijacks, pusher, notifier)
+	case pushes:
+		return r.pushingWriter(flushes, hijacks, pusher)
+	case notifies:
+		return r.notifyingWriter(flushes, hijacks, notifier)
+	}
+	return r.basicWriter(flushes, hijacks)
+}
+
+// basicWriter has neither Push nor CloseNotify.
+func (r *Response) basicWriter(flushes, hijacks bool) http.ResponseWriter {
+	switch {
+	case flushes && hijacks:
 		return struct {
 			*Response
 			flusher
 			hijacker
 		}{r, flusher{r}, hijacker{r}}
-	case [...]bool{false, false, true, false}:
-		return struct {
-			*Response
-			http.Pusher
-		}{r, pusher}
-	case [...]bool{true, false, true, false}:
+	case flushes:
 		return struct {
 			*Response
 			flusher
-			http.Pusher
-		}{r, flusher{r}, pusher}
-	case [...]bool{false, true, true, false}:
+		}{r, flusher{r}}
+	case hijacks:
 		return struct {
 			*Response
 			hijacker
-			http.Pusher
-		}{r, hijacker{r}, pusher}
-	case [...]bool{true, true, true, false}:
-		return struct {
-			*Response
-			flusher
-			hijacker
-			http.Pusher
-		}{r, flusher{r}, hijacker{r}, pusher}
-	case [...]bool{false, false, false, true}:
-		return struct {
-			*Response
-			http.CloseNotifier
-		}{r, notifier}
-	case [...]bool{true, false, false, true}:
-		return struct {
-			*Response
-			flusher
-			http.CloseNotifier
-		}{r, flusher{r}, notifier}
-	case [...]bool{false, true, false, true}:
-		return struct {
-			*Response
-			hijacker
-			http.CloseNotifier
-		}{r, hijacker{r}, notifier}
-	case [...]bool{true, true, false, true}:
-		return struct {
-			*Response
-			flusher
-			hijacker
-			http.CloseNotifier
-		}{r, flusher{r}, hijacker{r}, notifier}
-	case [...]bool{false, false, true, true}:
-		return struct {
-			*Response
-			http.Pusher
-			http.CloseNotifier
-		}{r, pusher, notifier}
-	case [...]bool{true, false, true, true}:
-		return struct {
-			*Response
-			flusher
-			http.Pusher
-			http.CloseNotifier
-		}{r, flusher{r}, pusher, notifier}
-	case [...]bool{false, true, true, true}:
-		return struct {
-			*Response
-			hijacker
-			http.Pusher
-			http.CloseNotifier
-		}{r, hijacker{r}, pusher, notifier}
-	case [...]bool{true, true, true, true}:
-		return struct {
-			*Response
-			flusher
-			hijacker
-			http.Pusher
-			http.CloseNotifier
-		}{r, flusher{r}, hijacker{r}, pusher, notifier}
+		}{r, hijacker{r}}
 	}
 	return r
+}
+
+// pushingWriter has Push, but not CloseNotify.
+func (r *Response) pushingWriter(flushes, hijacks bool, p http.Pusher) http.ResponseWriter {
+	switch {
+	case flushes && hijacks:
+		return struct {
+			*Response
+			flusher
+			hijacker
+			http.Pusher
+		}{r, flusher{r}, hijacker{r}, p}
+	case flushes:
+		return struct {
+			*Response
+			flusher
+			http.Pusher
+		}{r, flusher{r}, p}
+	case hijacks:
+		return struct {
+			*Response
+			hijacker
+			http.Pusher
+		}{r, hijacker{r}, p}
+	}
+	return struct {
+		*Response
+		http.Pusher
+	}{r, p}
+}
+
+// notifyingWriter has CloseNotify, but not Push.
+func (r *Response) notifyingWriter(flushes, hijacks bool, n closeNotifier) http.ResponseWriter {
+	switch {
+	case flushes && hijacks:
+		return struct {
+			*Response
+			flusher
+			hijacker
+			closeNotifier
+		}{r, flusher{r}, hijacker{r}, n}
+	case flushes:
+		return struct {
+			*Response
+			flusher
+			closeNotifier
+		}{r, flusher{r}, n}
+	case hijacks:
+		return struct {
+			*Response
+			hijacker
+			closeNotifier
+		}{r, hijacker{r}, n}
+	}
+	return struct {
+		*Response
+		closeNotifier
+	}{r, n}
+}
+
+// pushingNotifyingWriter has both.
+func (r *Response) pushingNotifyingWriter(flushes, hijacks bool, p http.Pusher, n closeNotifier) http.ResponseWriter {
+	switch {
+	case flushes && hijacks:
+		return struct {
+			*Response
+			flusher
+			hijacker
+			http.Pusher
+			closeNotifier
+		}{r, flusher{r}, hijacker{r}, p, n}
+	case flushes:
+		return struct {
+			*Response
+			flusher
+			http.Pusher
+			closeNotifier
+		}{r, flusher{r}, p, n}
+	case hijacks:
+		return struct {
+			*Response
+			hijacker
+			http.Pusher
+			closeNotifier
+		}{r, hijacker{r}, p, n}
+	}
+	return struct {
+		*Response
+		http.Pusher
+		closeNotifier
+	}{r, p, n}
 }

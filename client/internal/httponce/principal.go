@@ -41,6 +41,8 @@ func (r *Request) rejectCaller(principal string) {
 // placeholderIn returns the part of a principal that looks like an unset variable, or "", and
 // whether there is nothing else. Names and addresses may contain such a word, so beside other text
 // it counts only as a whole field, as in "user:<nil>". The SDKs apply the same rule.
+//
+// It is not the rule of [keycheck.Problem], which ignores a placeholder next to real text.
 func placeholderIn(principal string) (placeholder string, only bool) {
 	words := strings.FieldsFunc(principal, func(c rune) bool {
 		return c <= unicode.MaxASCII && !unicode.IsLetter(c) && !unicode.IsDigit(c)

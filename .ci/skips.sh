@@ -2,8 +2,8 @@
 # The rule for every test step: nothing may skip unless it is listed here, and a run without a test
 # fails.
 
-# allowed_skips prints the reasons for which a Go test may skip in this step and on this machine. Each
-# is a part of the message that the test passes to t.Skip.
+# allowed_skips prints the reasons for which a Go test may skip in this step and on this machine.
+# Each is a part of the message that the test passes to t.Skip.
 allowed_skips() {
 	echo 'it runs when KVONCE_FULL_TESTS is set'
 
@@ -25,7 +25,7 @@ allowed_skips() {
 		;;
 	esac
 
-	# The probes do not rely on the tests' own checks, so that a test that skips by mistake fails CI.
+	# The probes are independent of the tests' own, so that a test that skips by mistake fails CI.
 	[ "$EUID" = 0 ] || printf '%s\n' 'requires root' 'lets only root attach a filter'
 	can_mount_tmpfs || printf '%s\n' 'cannot mount tmpfs' 'needs the permission to mount'
 	can_mount_fuse || printf '%s\n' 'FUSE is not available' 'a hung mount needs'
@@ -48,8 +48,9 @@ can_create_networks() {
 		nft add table inet probe; tc qdisc add dev lo root tbf rate 1mbit burst 32kb latency 1s' 2>/dev/null
 }
 
-# check_go_tests LOG applies the rule to the output of go test -v. A test's last message is its reason
-# to skip. Only a test without subtests counts as run, because Go passes one whose subtests all skip.
+# check_go_tests LOG applies the rule to the output of go test -v. A test's last message is its
+# reason to skip. Only a test without subtests counts as run, because Go passes one whose subtests
+# all skip.
 check_go_tests() {
 	ALLOWED=$(allowed_skips) awk '
 		BEGIN { split(ENVIRON["ALLOWED"], allowed, "\n") }

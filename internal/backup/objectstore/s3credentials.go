@@ -98,7 +98,8 @@ func (f credentialFinder) loadConfig(ctx context.Context, transport *http.Transp
 		return config.LoadDefaultConfig(ctx, options...)
 	}
 
-	// A store other than AWS may accept a web identity without a role, but the SDK's search does not.
+	// A store other than AWS may accept a web identity without a role, but the SDK's search does
+	// not.
 	options = append(options, config.WithCredentialsProvider(aws.AnonymousCredentials{}))
 	loaded, err := config.LoadDefaultConfig(ctx, options...)
 	if err != nil {
@@ -129,8 +130,9 @@ func (f credentialFinder) networkOptions(transport *http.Transport) []func(*conf
 	}
 }
 
-// roleEndpointOptions directs requests for a role to the endpoint in the environment. The SDK creates
-// its client for them before it reads AWS_ENDPOINT_URL, and would send another store's token to AWS.
+// roleEndpointOptions directs requests for a role to the endpoint in the environment. The SDK
+// creates its client for them before it reads AWS_ENDPOINT_URL, and would send another store's
+// token to AWS.
 func (f credentialFinder) roleEndpointOptions() []func(*config.LoadOptions) error {
 	endpoint := cmp.Or(f.getenv("AWS_ENDPOINT_URL_STS"), f.getenv("AWS_ENDPOINT_URL"))
 	if endpoint == "" {

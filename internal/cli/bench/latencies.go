@@ -47,7 +47,8 @@ func (l *Latencies) Percentile(permille uint64) time.Duration {
 	if l.Count == 0 {
 		return 0
 	}
-	// The library would round to the nearest rank, which can hide the slowest request of a short run.
+	// The library would round to the nearest rank, which can hide the slowest request of a short
+	// run.
 	rank := (l.Count*permille + 999) / 1000
 	upperBound := l.histogram.ValueAtPercentile(100 * float64(rank) / float64(l.Count))
 	return min(time.Duration(upperBound), l.Max)

@@ -50,8 +50,8 @@ func Path(t testing.TB, name string) string {
 	dir, err := os.Getwd()
 	require.NoError(t, err)
 	for {
-		// Nested modules have a go.mod file too. An edit of the file that marks the root reruns every
-		// caller, so it is not a page.
+		// Nested modules have a go.mod file too. An edit of the file that marks the root reruns
+		// every caller, so it is not a page.
 		if _, err := os.Stat(filepath.Join(dir, "Makefile")); err == nil {
 			return filepath.Join(dir, name)
 		}

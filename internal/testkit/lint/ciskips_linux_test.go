@@ -11,8 +11,8 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
-// checkLog applies one of the checks in skips.sh to a log, and returns its complaint. The machine has
-// everything but network namespaces.
+// checkLog applies one of the checks in skips.sh to a log, and returns its complaint. The machine
+// has everything but network namespaces.
 func checkLog(t *testing.T, check, step, log string) string {
 	const machine = "can_mount_tmpfs() { :; }; can_mount_fuse() { :; }; can_create_networks() { false; }\n"
 	run := exec.Command("bash", "-euo", "pipefail", "-c", doctest.Read(t, ".ci/skips.sh")+machine+check+` "$0"`)

@@ -1,5 +1,5 @@
-// Package testcache tells "go test" what a test's subprocesses read, so that it reruns the test after
-// a change to those files, and after no other.
+// Package testcache tells "go test" what a test's subprocesses read, so that it reruns the test
+// after a change to those files, and after no other.
 //
 // The go command tracks the packages that a test imports, and the files of the test's module that
 // the test's own process opens or passes to os.Stat. Opening a directory tracks every file in it.
@@ -59,7 +59,8 @@ func DependsOnBuild(t testing.TB, dir string, args ...string) {
 	}
 }
 
-// listedPackage is a package in the output of "go list". The names of its files are relative to Dir.
+// listedPackage is a package in the output of "go list". The names of its files are relative to
+// Dir.
 type listedPackage struct {
 	Dir    string
 	Module *struct { // nil in the standard library

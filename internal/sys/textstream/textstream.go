@@ -13,7 +13,7 @@ import (
 	"golang.org/x/text/transform"
 )
 
-var errUTF16 = errors.New("the UTF-16 text is malformed or truncated; save or export the file again as UTF-8")
+var errUTF16 = errors.New("the UTF-16 text is malformed or truncated; save it as UTF-8")
 
 // Decode strips a UTF-8 byte order mark, and converts UTF-16 that has one to UTF-8. Malformed
 // UTF-16 is a read error, because a replacement character would change a key. Other input is

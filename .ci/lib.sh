@@ -91,13 +91,18 @@ install_npm() {
 		(cd "$prefix" && npm ci --prefer-offline --ignore-scripts --no-audit --no-fund --loglevel=error)
 }
 
-# failures LOG shows the output of go test -v without the tests that passed or were skipped, which
-# would bury the cause. A panic may follow any test's line.
+# failures LOG shows the output of go test -v without the packages and tests that passed or were
+# skipped, which would bury the cause. A panic may follow any test's line.
 failures() {
 	awk 'NR == FNR { if ($1 == "---" && $2 ~ /PASS|SKIP/) passed[$3]; if ($1 == "---" && $2 == "FAIL:") failed[$3]; next }
 		$1 == "===" { quiet = $3 in passed && !($3 in failed); next }
 		/^[^ ]/ { quiet = 0 }
-		!quiet && !($1 == "---" && $2 ~ /PASS|SKIP/)' "$1" "$1"
+		/^# / { keep = 1 } # A compiler error may precede the output of any package.
+		!quiet && !($1 == "---" && $2 ~ /PASS|SKIP/) { held[lines++] = $0 }
+		/^(ok|\?) +\t/ && !keep { lines = 0 }
+		/^(ok|\?|FAIL) *\t/ { release() }
+		END { release() }
+		function release(i) { for (i = 0; i < lines; i++) print held[i]; lines = keep = 0 }' "$1" "$1"
 	# The first failed assertions come again last, because node logs follow them.
 	grep -E -m 3 -A 2 '^\s+Error:\s' "$1" | cut -c 1-400 || true
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -138,7 +139,7 @@ func (b *batch) skipIfBlocked(e batchEntry) bool {
 	if !b.unsettled[e.message.Entity] {
 		return false
 	}
-	err := &Error{Op: "process", Code: wireCode(kvoncev1.Code_NOT_RUN), Outcome: NotApplied,
+	err := &Error{Op: "process", Code: convert.Code(kvoncev1.Code_NOT_RUN), Outcome: NotApplied,
 		Message: "an earlier message of the same entity needs a retry; retry both in order"}
 	if b.lost != nil {
 		err.Outcome = Unknown

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -52,5 +53,5 @@ func (r *inboxResponse) part(op string, i int) (inboxResponse, *Error) {
 	if r.lost == nil && one.response.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED {
 		outcome = NotApplied
 	}
-	return inboxResponse{}, responseError(&call{op: op}, r.node, one.response, outcome)
+	return inboxResponse{}, convert.Error(op, r.node, one.response, outcome)
 }

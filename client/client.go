@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -226,7 +227,7 @@ func (c *Client) warnOfEndlessCall(x *call) {
 
 func (c *Client) begin(ctx context.Context, x *call) *Error {
 	if x.size > MaxRequestBytes && !x.fitsAsImport() {
-		err := x.fail(wireCode(kvoncev1.Code_REQUEST_TOO_LARGE), NotApplied, "the request exceeds the limit of 2097152 bytes")
+		err := x.fail(convert.Code(kvoncev1.Code_REQUEST_TOO_LARGE), NotApplied, "the request exceeds the limit of 2097152 bytes")
 		err.Limit = MaxRequestBytes
 		return err
 	}

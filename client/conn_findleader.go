@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -138,7 +139,7 @@ func (e *engine) roundFailed(round *connector) {
 	if e.recorder == nil {
 		e.dropIdentity()
 	}
-	e.failUnsent(wireCode(kvoncev1.Code_WRONG_CLUSTER),
+	e.failUnsent(convert.Code(kvoncev1.Code_WRONG_CLUSTER),
 		"all endpoints belong to another cluster; check the endpoints and the journal, if any")
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
@@ -237,8 +238,8 @@ func (c *Consumer) submit(ctx context.Context, x *call) (inboxResponse, *Error) 
 // be retrieved.
 func isResponseLost(code Code) bool {
 	switch code {
-	case wireCode(kvoncev1.Code_ANSWER_GONE), wireCode(kvoncev1.Code_STALE_SEQUENCE), wireCode(kvoncev1.Code_UNKNOWN_CLIENT),
-		wireCode(kvoncev1.Code_CLIENT_EXPIRED):
+	case convert.Code(kvoncev1.Code_ANSWER_GONE), convert.Code(kvoncev1.Code_STALE_SEQUENCE), convert.Code(kvoncev1.Code_UNKNOWN_CLIENT),
+		convert.Code(kvoncev1.Code_CLIENT_EXPIRED):
 		return true
 	}
 	return false

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -373,7 +374,7 @@ func TestRefusedResendLeavesOutcomeUnknown(t *testing.T) {
 func TestStoppedClientRejectsInboxCalls(t *testing.T) {
 	k := newFakeCluster(t, 1).open()
 	k.mu.Lock()
-	k.engine.stop(wireCode(kvoncev1.Code_STALE_SEQUENCE), outdatedMessage)
+	k.engine.stop(convert.Code(kvoncev1.Code_STALE_SEQUENCE), outdatedMessage)
 	k.mu.Unlock()
 	_, err := k.Consumer("payments").Process(testCtx(t), payment, nil)
 	require.ErrorIs(t, err, ErrJournalOutdated)

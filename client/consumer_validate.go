@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -88,7 +89,7 @@ func (c *Consumer) leaseTooLong(limitMs uint64) string {
 // is too long.
 func (c *Consumer) explainLimit(err error) error {
 	e, ok := errors.AsType[*Error](err)
-	if !ok || e.Code != wireCode(kvoncev1.Code_INVALID_COMMAND) || e.Limit == 0 || c.lease <= e.Limit {
+	if !ok || e.Code != convert.Code(kvoncev1.Code_INVALID_COMMAND) || e.Limit == 0 || c.lease <= e.Limit {
 		return err
 	}
 	explained := *e

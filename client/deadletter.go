@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -113,7 +114,7 @@ func (x Inbox) Redrive(ctx context.Context, d DeadLetter, newKey, requestKey str
 	if failure != nil {
 		return Redriven{}, failure
 	}
-	return Redriven{metaOf(resp.node, resp.response), resp.result().GetPayload(), resp.result().GetPayloadBytes()}, nil
+	return Redriven{convert.Meta(resp.node, resp.response), resp.result().GetPayload(), resp.result().GetPayloadBytes()}, nil
 }
 
 // Retry allows a rejected message to run again under its original key, and resets its failure

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -121,7 +122,7 @@ func (e *engine) add(c *call) *Error {
 	case e.stopped != nil:
 		return c.fail(e.stopped.Code, NotApplied, e.stopped.Message)
 	case e.recorder != nil && c.mayWriteEphemeral():
-		return c.fail(wireCode(kvoncev1.Code_INVALID_ARGUMENT), NotApplied, ephemeralWithJournal)
+		return c.fail(convert.Code(kvoncev1.Code_INVALID_ARGUMENT), NotApplied, ephemeralWithJournal)
 	case e.writes.Len()+e.others.Len() >= MaxWaiting:
 		return c.fail(CodeTooManyWaiting, NotApplied, fmt.Sprintf("%d calls are already queued; retry later", MaxWaiting))
 	}
@@ -303,7 +304,7 @@ func (e *engine) waitError(c *call) *Error {
 		addrs := strings.Join(slices.Concat(e.endpoints.configured, e.endpoints.learned), ", ")
 		return c.fail(CodeUnavailable, NotApplied, "no connection to "+addrs+e.lookups.suffix())
 	case e.stream == nil && errors.Is(e.connErr, errWrongCluster):
-		return c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), NotApplied, e.connErr.Error())
+		return c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), NotApplied, e.connErr.Error())
 	case e.stream == nil:
 		return c.fail(CodeUnavailable, NotApplied, "no connection: "+describeConnError(e.connErr.Error())+e.lookups.suffix())
 	case e.id != nil && c.kind == kindWrite && !e.hasCapacity():
@@ -338,7 +339,7 @@ func (c *call) noResponseError(message string) *Error {
 // the message adds that no leader is known, or that the leader's advertised address is unreachable
 // from this machine.
 func (e *engine) rejectionError(c *call, r *kvoncev1.Response) *Error {
-	err := responseError(c, "", r, NotApplied)
+	err := convert.Error(c.op, "", r, NotApplied)
 	addr := r.GetLeader().GetClientAddress()
 	if !e.endpoints.records[addr].failed.IsZero() {
 		err.Message += fmt.Sprintf("; the leader advertises %s, which is unreachable or at its connection limit", addr)
@@ -425,7 +426,7 @@ func (e *engine) dropIdentity() {
 	e.config.log.Warn("all endpoints belong to another cluster; dropping the client registration", "client", id.id)
 	e.releaseUnapplied()
 	for _, c := range slices.Clone(e.resends.calls) {
-		e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keepResponse)
+		e.finish(c, nil, c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keepResponse)
 	}
 	e.updateLifecycle()
 }
@@ -503,8 +504,8 @@ func (rc *responseCache) evictOldest() {
 	rc.calls = rc.calls[1:]
 	rc.bytes -= oldest.storedBytes()
 
-	oldest.err = responseError(oldest, oldest.node, oldest.response, Applied)
-	oldest.err.Code = wireCode(kvoncev1.Code_ANSWER_GONE)
+	oldest.err = convert.Error(oldest.op, oldest.node, oldest.response, Applied)
+	oldest.err.Code = convert.Code(kvoncev1.Code_ANSWER_GONE)
 	oldest.err.Message = "the response was evicted from the client's cache; call Wait sooner"
 	oldest.response = nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -194,7 +195,7 @@ func (c *call) result(r *kvoncev1.Response, err *Error) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	result := resultOf(c.node, r)
+	result := convert.Result(c.node, r)
 	lockChecks := min(c.fences, len(result.Ops))
 	result.Ops = result.Ops[lockChecks:]
 	if len(result.Ops) == 0 {

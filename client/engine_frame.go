@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -218,7 +219,7 @@ func (f *frame) sendNewWrites() {
 		e.writes.take(c)
 		boundToOtherCluster := c.cluster != nil && !bytes.Equal(c.cluster, e.id.incarnation)
 		if boundToOtherCluster {
-			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), 0)
+			e.finish(c, nil, c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), 0)
 			continue
 		}
 		f.assignAndSend(c)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -210,11 +211,11 @@ func (e *engine) handleWriteResponse(s *stream, sent attempt, r *kvoncev1.Respon
 	case appliedWithResponse:
 		e.finish(c, r, nil, responseOverhead+r.SizeVT())
 	case appliedResponseGone:
-		e.finish(c, nil, responseError(c, c.node, r, Applied), responseOverhead)
+		e.finish(c, nil, convert.Error(c.op, c.node, r, Applied), responseOverhead)
 	case failed:
-		e.finish(c, nil, responseError(c, c.node, c.causeOfFailure(r), NotApplied), responseOverhead)
+		e.finish(c, nil, convert.Error(c.op, c.node, c.causeOfFailure(r), NotApplied), responseOverhead)
 	case unknowable:
-		e.finish(c, nil, responseError(c, c.node, r, Unknown), keepResponse)
+		e.finish(c, nil, convert.Error(c.op, c.node, r, Unknown), keepResponse)
 	}
 }
 
@@ -238,9 +239,9 @@ func (e *engine) retryWrite(s *stream, sent attempt, r *kvoncev1.Response, class
 // have run, and its outcome stays unknown.
 func (e *engine) endNonRetryable(c *call, r *kvoncev1.Response) {
 	if c.attempts.noEffect() {
-		e.finish(c, nil, responseError(c, c.node, r, NotApplied), 0)
+		e.finish(c, nil, convert.Error(c.op, c.node, r, NotApplied), 0)
 	} else {
-		e.finish(c, nil, responseError(c, c.node, r, Unknown), keepResponse)
+		e.finish(c, nil, convert.Error(c.op, c.node, r, Unknown), keepResponse)
 	}
 }
 
@@ -248,7 +249,7 @@ func (e *engine) endNonRetryable(c *call, r *kvoncev1.Response) {
 // next registration if all its callers are still waiting, and fails it otherwise.
 func (e *engine) expire(c *call, r *kvoncev1.Response) {
 	if !e.mayOutliveRegistration(c) {
-		e.finish(c, nil, responseError(c, c.node, r, NotApplied), 0)
+		e.finish(c, nil, convert.Error(c.op, c.node, r, NotApplied), 0)
 		return
 	}
 	e.reissue(c)
@@ -266,7 +267,7 @@ func (e *engine) handleReadResponse(s *stream, c *call, r *kvoncev1.Response, no
 	case r.GetCode() == kvoncev1.Code_OK:
 		e.finish(c, r, nil, 0)
 	case readFails(r):
-		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
+		e.finish(c, nil, convert.Error(c.op, s.node, r, NotApplied), 0)
 	default:
 		c.rejection = r
 		e.retryWithBackoff(c, s, now)
@@ -293,14 +294,14 @@ func (e *engine) handleUnregisteredResponse(s *stream, c *call, r *kvoncev1.Resp
 	case appliedWithResponse:
 		e.finish(c, r, nil, 0)
 	case appliedResponseGone:
-		e.finish(c, nil, responseError(c, c.node, r, Applied), 0)
+		e.finish(c, nil, convert.Error(c.op, c.node, r, Applied), 0)
 	case failed, expired, nonRetryable:
-		e.finish(c, nil, responseError(c, c.node, r, NotApplied), 0)
+		e.finish(c, nil, convert.Error(c.op, c.node, r, NotApplied), 0)
 	case rejected:
 		c.rejection = r
 		e.retryWithBackoff(c, s, now)
 	default:
-		e.finish(c, nil, responseError(c, c.node, r, Unknown), 0)
+		e.finish(c, nil, convert.Error(c.op, c.node, r, Unknown), 0)
 	}
 }
 
@@ -334,7 +335,7 @@ func (e *engine) retryRegistration(s *stream, c *call, r *kvoncev1.Response, now
 	}
 	if e.writes.Len() == 0 && !e.eager {
 		e.registering = nil
-		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
+		e.finish(c, nil, convert.Error(c.op, s.node, r, NotApplied), 0)
 		return
 	}
 	c.rejection = r
@@ -345,10 +346,10 @@ func (e *engine) retryRegistration(s *stream, c *call, r *kvoncev1.Response, now
 func (e *engine) registrationFailed(c *call, r *kvoncev1.Response) {
 	e.registering = nil
 	e.eager = false
-	e.finish(c, nil, responseError(c, "", r, NotApplied), 0)
+	e.finish(c, nil, convert.Error(c.op, "", r, NotApplied), 0)
 	for e.writes.Len() > 0 {
 		write := callAt(e.writes.Front())
-		err := responseError(write, "", r, NotApplied)
+		err := convert.Error(write.op, "", r, NotApplied)
 		err.Message = "registration: " + err.Message
 		e.finish(write, nil, err, 0)
 	}
@@ -374,7 +375,7 @@ func (e *engine) handleCloseResponse(s *stream, c *call, r *kvoncev1.Response, n
 		e.recorder.record(journal.Ended())
 		e.finish(c, r, nil, 0)
 	case isNonRetryable(r.GetCode()):
-		e.finish(c, nil, responseError(c, s.node, r, NotApplied), 0)
+		e.finish(c, nil, convert.Error(c.op, s.node, r, NotApplied), 0)
 	default:
 		c.rejection = r
 		e.retryWithBackoff(c, s, now)
@@ -423,7 +424,7 @@ func (e *engine) lose(c *call, now time.Time) {
 	case c.kind == kindUnregistered:
 		e.finish(c, nil, c.fail(CodeUnanswered, Unknown, "the connection was lost before the response arrived"), 0)
 	case c.kind == kindWrite && c.identity.clusterLost:
-		e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keepResponse)
+		e.finish(c, nil, c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keepResponse)
 	case c.index < 0:
 		e.resend(c, now)
 	}

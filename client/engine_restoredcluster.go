@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -59,7 +60,7 @@ func (e *engine) releaseUnapplied() {
 		case c == c.identity.probe:
 			// The registration cannot end until its probe has a response.
 		case !e.mayOutliveRegistration(c):
-			e.finish(c, nil, c.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), NotApplied, ""), 0)
+			e.finish(c, nil, c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), NotApplied, ""), 0)
 		default:
 			e.reissue(c)
 		}

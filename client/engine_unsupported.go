@@ -3,6 +3,7 @@ package client
 import (
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -11,7 +12,7 @@ const upgradeRetryDelay = time.Second
 
 // needsUpgrade reports whether a response rejects a command that the cluster does not support yet.
 func needsUpgrade(r *kvoncev1.Response) bool {
-	return r.GetCode() == kvoncev1.Code_UNKNOWN_COMMAND || isUnknownOperation(r)
+	return r.GetCode() == kvoncev1.Code_UNKNOWN_COMMAND || convert.IsUnknownOperation(r)
 }
 
 // cancelUnsupported handles such a rejection of a labeled write whose earlier attempt was lost. Only

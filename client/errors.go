@@ -3,10 +3,7 @@ package client
 import (
 	"cmp"
 	"fmt"
-	"regexp"
-	"time"
 
-	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -101,38 +98,9 @@ var (
 	ErrLabelUsed = codes.Sentinel("ErrLabelUsed", "label is already used for a different command")
 )
 
-func wireCode(c kvoncev1.Code) Code { return Code(c.String()) }
-
 // clusterCode maps a gRPC status code from the Cluster service to a Code.
 func clusterCode(status fmt.Stringer) Code {
 	return cmp.Or(Code(codes.OfGRPC(status.String()).Name), CodeUnavailable)
 }
 
 func statusCode(s kvoncev1.InboxResult_Status) Code { return Code(s.String()) }
-
-// responseError converts a failure response into an *Error with the given outcome.
-func responseError(c *call, node string, r *kvoncev1.Response, o Outcome) *Error {
-	e := &Error{
-		Op: c.op, Code: wireCode(r.GetCode()), Outcome: o, Message: r.GetMessage(), Limit: r.GetLimit(),
-		RetryAfter: time.Duration(r.GetRetryAfterMs()) * time.Millisecond, Meta: metaOf(node, r),
-		Quota: r.GetQuota(), User: r.GetUser(), Key: string(r.GetKey()),
-	}
-	if r.GetPaused() {
-		return consume.NewHeldError(*e, ErrPaused)
-	}
-	if isUnknownOperation(r) {
-		e.Code = wireCode(kvoncev1.Code_UNKNOWN_COMMAND)
-		e.Message += "; if the node is older than this client, upgrade all members ('kvclient status' shows their versions)"
-	}
-	return e
-}
-
-// unknownOperation matches the ways in which a node rejects an operation or a comparison that its
-// version lacks. The second is how the last release rejects <= and >=.
-var unknownOperation = regexp.MustCompile(`(of an unknown kind|relation is [56], must be 1 to 4)$`)
-
-// isUnknownOperation reports whether a node rejected something that its version lacks. The node
-// calls it invalid, which a consumer would blame on the message.
-func isUnknownOperation(r *kvoncev1.Response) bool {
-	return r.GetCode() == kvoncev1.Code_INVALID_ARGUMENT && unknownOperation.MatchString(r.GetMessage())
-}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -73,7 +74,7 @@ func actionFor(err error) nextAction {
 // ErrInvalid, that ends without a change to the consumer.
 func awaitsUpgrade(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && e.Code == wireCode(kvoncev1.Code_UNKNOWN_COMMAND)
+	return ok && e.Code == convert.Code(kvoncev1.Code_UNKNOWN_COMMAND)
 }
 
 // hasCodeOf is like errors.Is for several targets, but ignores the error's cause.
@@ -90,7 +91,7 @@ func isTxnFailure(err error) bool {
 		return false
 	}
 	return (e.Outcome == NotApplied && codes.Of(string(e.Code)).Name == "") || e.Code == CodeNotFound ||
-		e.Code == wireCode(kvoncev1.Code_INVALID_ARGUMENT) || e.Code == wireCode(kvoncev1.Code_INVALID_COMMAND) ||
+		e.Code == convert.Code(kvoncev1.Code_INVALID_ARGUMENT) || e.Code == convert.Code(kvoncev1.Code_INVALID_COMMAND) ||
 		hasCodeOf(e, ErrCompareFailed, ErrNotANumber, ErrOverflow, ErrBelowMin, ErrLaterKeyExists, ErrKeyEmpty,
 			ErrKeyTooLong, ErrValueTooLarge, ErrTxnTooLarge, ErrTooLarge, ErrResultTooLarge, ErrAnswerTooLarge)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/internal/server/httpapi"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -64,7 +65,7 @@ func goAction(t *testing.T, op string, response *kvoncev1.Response) string {
 	r := &inboxResponse{response: response}
 	err := r.failure(op, &Message{})
 	if response.GetCode() != kvoncev1.Code_OK {
-		err = responseError(&call{op: op}, "", response, outcomeOf(response.GetOutcome()))
+		err = convert.Error(op, "", response, convert.Outcome(response.GetOutcome()))
 	}
 	d := disposition{action: actionFor(err)}
 	switch status := r.result().GetStatus(); {
@@ -120,7 +121,7 @@ func TestEveryCodeIsATxnFailureUnlessListed(t *testing.T) {
 	all := []Code{CodeCompareFailed} // The client derives this code from a message's status.
 	for number := range kvoncev1.Code_name {
 		if code := kvoncev1.Code(number); code != kvoncev1.Code_OK && code != kvoncev1.Code_CODE_UNSPECIFIED {
-			all = append(all, wireCode(code))
+			all = append(all, convert.Code(code))
 		}
 	}
 	require.Subset(t, all, notTxnFailures)

@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -256,5 +257,5 @@ func notFound(op, message string) error {
 }
 
 func invalidField(op, message string) error {
-	return &Error{Op: op, Code: wireCode(kvoncev1.Code_INVALID_ARGUMENT), Outcome: NotApplied, Message: message}
+	return &Error{Op: op, Code: convert.Code(kvoncev1.Code_INVALID_ARGUMENT), Outcome: NotApplied, Message: message}
 }

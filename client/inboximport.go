@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/inboxfile"
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/transfer"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -129,7 +130,7 @@ func (t *importTarget) CheckQuotas() error {
 }
 
 func importFull(message string) error {
-	return &Error{Op: transfer.ImportOp, Code: wireCode(kvoncev1.Code_INBOX_FULL), Outcome: NotApplied, Message: message}
+	return &Error{Op: transfer.ImportOp, Code: convert.Code(kvoncev1.Code_INBOX_FULL), Outcome: NotApplied, Message: message}
 }
 
 // Insert repeats a request whose outcome is unknown, which is safe because it is idempotent.

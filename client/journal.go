@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -187,7 +188,7 @@ func (e *engine) recordResponse(c *call, class responseClass, r *kvoncev1.Respon
 	}
 	if code := outdatedBy(c, r); code != kvoncev1.Code_OK {
 		e.recorder.record(journal.Outdated(code.String()))
-		e.stop(wireCode(code), outdatedMessage)
+		e.stop(convert.Code(code), outdatedMessage)
 	}
 }
 

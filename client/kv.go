@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -233,7 +235,7 @@ func (c Commands) submitForKey(ctx context.Context, op, key string, cmd *kvoncev
 }
 
 func keyEmpty(op string) error {
-	return &Error{Op: op, Code: wireCode(kvoncev1.Code_KEY_EMPTY), Outcome: NotApplied, Message: "the key is empty"}
+	return &Error{Op: op, Code: convert.Code(kvoncev1.Code_KEY_EMPTY), Outcome: NotApplied, Message: "the key is empty"}
 }
 
 // first returns the result of the first operation, or the zero value if there is none.
@@ -242,4 +244,8 @@ func firstOp(r Result) OpResult {
 		return OpResult{}
 	}
 	return r.Ops[0]
+}
+
+func sortSettings(s []*kvoncev1.SetSettings_Setting) {
+	slices.SortFunc(s, func(a, b *kvoncev1.SetSettings_Setting) int { return cmp.Compare(a.GetName(), b.GetName()) })
 }

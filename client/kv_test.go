@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -22,7 +23,7 @@ func TestCommandsEncodeRequestsAndDecodeResults(t *testing.T) {
 	}}}}}
 	c := Commands{submit: func(_ context.Context, cmd command) (Result, error) {
 		got = cmd.pb
-		return resultOf("n1", result), nil
+		return convert.Result("n1", result), nil
 	}}
 	ctx := t.Context()
 	old := KeyValue{Key: "k", Value: []byte("old"), Version: 5, TTL: 1500 * time.Millisecond}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -264,7 +265,7 @@ func (c *Client) verifyCluster(ctx context.Context, x *call) *Error {
 	read := &kvoncev1.Read{Kind: &kvoncev1.Read_Get{Get: get}, Consistency: kvoncev1.Consistency_SERIALIZABLE}
 	_, err := c.do(ctx, newRead(x.op, read))
 	// A permission error also confirms that this is the right cluster.
-	if err == nil || err.Code == wireCode(kvoncev1.Code_NOT_ALLOWED) {
+	if err == nil || err.Code == convert.Code(kvoncev1.Code_NOT_ALLOWED) {
 		return nil
 	}
 	err.Outcome = Unknown
@@ -290,17 +291,5 @@ func (c *Client) replay(ctx context.Context, x *call, response *kvoncev1.Respons
 	if classify(response) == appliedWithResponse {
 		return x.result(response, nil)
 	}
-	return x.result(nil, responseError(x, "", response, outcomeOf(response.GetOutcome())))
-}
-
-// outcomeOf converts a protocol outcome. REFUSED maps to Unknown, because it describes only the
-// last attempt.
-func outcomeOf(decision kvoncev1.Outcome) Outcome {
-	switch decision {
-	case kvoncev1.Outcome_APPLIED:
-		return Applied
-	case kvoncev1.Outcome_NOT_APPLIED:
-		return NotApplied
-	}
-	return Unknown
+	return x.result(nil, convert.Error(x.op, "", response, convert.Outcome(response.GetOutcome())))
 }

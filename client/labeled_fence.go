@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -16,7 +17,7 @@ func (c *call) repeats(earlier *kvoncev1.Command) (fences int, same bool) {
 	if proto.Equal(earlier, c.command) {
 		return c.fences, true
 	}
-	before, now := asTxn(earlier), asTxn(c.command)
+	before, now := convert.Txn(earlier), convert.Txn(c.command)
 	if before == nil || now == nil {
 		return 0, false
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -18,8 +19,8 @@ const (
 )
 
 var (
-	codeLockLost = wireCode(kvoncev1.Code_LOCK_LOST)
-	codeLockHeld = wireCode(kvoncev1.Code_LOCK_HELD)
+	codeLockLost = convert.Code(kvoncev1.Code_LOCK_LOST)
+	codeLockHeld = convert.Code(kvoncev1.Code_LOCK_HELD)
 )
 
 // LockOption configures a lock.
@@ -123,7 +124,7 @@ func (o *lockOptions) check(name string) error {
 }
 
 func lockNameEmpty(op string) error {
-	return &Error{Op: op, Code: wireCode(kvoncev1.Code_KEY_EMPTY), Outcome: NotApplied, Message: "the name is empty"}
+	return &Error{Op: op, Code: convert.Code(kvoncev1.Code_KEY_EMPTY), Outcome: NotApplied, Message: "the name is empty"}
 }
 
 // newLock returns a Lock for an entry that has reached the front of its queue. The done callback

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -25,7 +26,7 @@ func OpCheckLock(lockKey string) Op {
 func (c Commands) Fenced(lockKey string) Commands {
 	check := []*kvoncev1.Op{{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: []byte(lockKey)}}}}
 	return Commands{checkLabel: c.checkLabel, fenced: true, submit: func(ctx context.Context, cmd command) (Result, error) {
-		txn := asTxn(cmd.pb)
+		txn := convert.Txn(cmd.pb)
 		switch {
 		case lockKey == "":
 			return Result{}, c.reject(ctx, cmd.op, invalidField(cmd.op, "the lock key is empty"))
@@ -38,32 +39,6 @@ func (c Commands) Fenced(lockKey string) Commands {
 			Compares: txn.Compares, ThenOps: slices.Concat(check, txn.ThenOps), ElseOps: slices.Concat(check, txn.ElseOps)}}}
 		return c.submit(ctx, cmd)
 	}}
-}
-
-// asTxn returns a transaction that is equivalent to a command, or nil if there is none.
-func asTxn(c *kvoncev1.Command) *kvoncev1.Txn {
-	op := &kvoncev1.Op{}
-	switch k := c.GetKind().(type) {
-	case *kvoncev1.Command_Txn:
-		return k.Txn
-	case *kvoncev1.Command_Put:
-		op.Kind = &kvoncev1.Op_Put{Put: k.Put}
-	case *kvoncev1.Command_PutEphemeral:
-		op.Kind = &kvoncev1.Op_PutEphemeral{PutEphemeral: k.PutEphemeral}
-	case *kvoncev1.Command_Delete:
-		op.Kind = &kvoncev1.Op_Delete{Delete: k.Delete}
-	case *kvoncev1.Command_DeleteRange:
-		op.Kind = &kvoncev1.Op_DeleteRange{DeleteRange: k.DeleteRange}
-	case *kvoncev1.Command_Increment:
-		op.Kind = &kvoncev1.Op_Increment{Increment: k.Increment}
-	case *kvoncev1.Command_IncrementWithMin:
-		op.Kind = &kvoncev1.Op_IncrementWithMin{IncrementWithMin: k.IncrementWithMin}
-	case *kvoncev1.Command_Append:
-		op.Kind = &kvoncev1.Op_Append{Append: k.Append}
-	default:
-		return nil
-	}
-	return &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{op}}
 }
 
 // checksLock reports whether the caller's own transaction contains a lock check, possibly for a

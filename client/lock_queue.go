@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -44,7 +45,7 @@ func (c *Client) joinQueue(ctx context.Context, name string, o lockOptions) (*qu
 			go entry.leave()
 		case err == nil:
 			return entry, nil
-		case err.Code == wireCode(kvoncev1.Code_LOCKS_SUSPENDED) && !o.noWait:
+		case err.Code == convert.Code(kvoncev1.Code_LOCKS_SUSPENDED) && !o.noWait:
 			remaining := time.Duration(err.Limit) * time.Millisecond
 			c.config.log.Info("waiting for a lock: locks are suspended after a restore or recovery", "remaining", remaining)
 			if c.sleep(ctx, max(remaining, c.config.timing.check)); ctx.Err() != nil {

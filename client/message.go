@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/internal/wire/codes"
@@ -104,7 +105,7 @@ func (r *inboxResponse) failure(op string, m *Message) error {
 		return r.checkSuccess(op)
 	}
 	e := &MessageError{Key: m.Key, Fence: i.GetFence(), Attempts: i.GetAttempts(), err: &Error{Op: op, Code: statusCode(i.GetStatus()),
-		Outcome: outcomeOf(standing.Outcome), Message: standing.Message, Meta: metaOf(r.node, r.response)}}
+		Outcome: convert.Outcome(standing.Outcome), Message: standing.Message, Meta: convert.Meta(r.node, r.response)}}
 	e.sameSequence = i.GetSameSequence()
 	if i.GetStopped() {
 		e.err.Message = kvoncev1.StoppedMessage
@@ -144,7 +145,7 @@ func (r *inboxResponse) checkSuccess(op string) error {
 	if ok {
 		return nil
 	}
-	return &Error{Op: op, Code: CodeUnknownStatus, Outcome: Unknown, Meta: metaOf(r.node, r.response),
+	return &Error{Op: op, Code: CodeUnknownStatus, Outcome: Unknown, Meta: convert.Meta(r.node, r.response),
 		Message: fmt.Sprintf("unexpected inbox status %v; upgrade the client", status)}
 }
 
@@ -165,7 +166,7 @@ func (r *inboxResponse) receipt() Receipt {
 	i := r.result()
 	return Receipt{Duplicate: i.GetStatus() != kvoncev1.InboxResult_PROCESSED, Result: i.GetResult(),
 		ResultGone: i.GetStatus() == kvoncev1.InboxResult_DUPLICATE_RESULT_GONE,
-		Txn:        resultOf(r.node, r.response), Attempts: i.GetAttempts()}
+		Txn:        convert.Result(r.node, r.response), Attempts: i.GetAttempts()}
 }
 
 // wantsPayload reports whether a new dead letter lacks the message's body.
@@ -185,5 +186,5 @@ func checkKey(op string, m *Message) error {
 	if problem == "" {
 		return nil
 	}
-	return &Error{Op: op, Code: wireCode(kvoncev1.Code_INVALID_ARGUMENT), Outcome: NotApplied, Message: problem}
+	return &Error{Op: op, Code: convert.Code(kvoncev1.Code_INVALID_ARGUMENT), Outcome: NotApplied, Message: problem}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -111,7 +112,7 @@ func TestRelationThatTheNodeDoesNotKnowIsNotTheFaultOfTheMessage(t *testing.T) {
 	ofLastRelease := &kvoncev1.Response{
 		Code: kvoncev1.Code_INVALID_ARGUMENT, Message: "messages[1]: compare.relation is 6, must be 1 to 4",
 	}
-	require.False(t, isTxnFailure(responseError(&call{op: "process"}, "", ofLastRelease, NotApplied)))
+	require.False(t, isTxnFailure(convert.Error("process", "", ofLastRelease, NotApplied)))
 
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		const future = 257 // As a byte, it would mean equal.

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -147,7 +148,7 @@ func (c *Client) readPage(ctx context.Context, op string, o *readOptions) (Page,
 		return Page{}, err
 	}
 	read := r.GetRead()
-	p := Page{Meta: metaOf(node, r), KeyValues: keyValuesOf(read.GetKvs()), More: read.GetMore()}
+	p := Page{Meta: convert.Meta(node, r), KeyValues: convert.KeyValues(read.GetKvs()), More: read.GetMore()}
 	p.Count = max(read.GetCount(), uint64(len(p.KeyValues)))
 	p.AgeKnown = o.read.Consistency == kvoncev1.Consistency_LINEARIZABLE || read.AgeMs != nil
 	p.Age.Age = time.Duration(read.GetAgeMs()) * time.Millisecond

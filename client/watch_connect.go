@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -160,7 +161,7 @@ func (w *watcher) finalError(err error) error {
 	switch code := status.Code(err); {
 	case errors.Is(err, errWrongCluster):
 		w.c.watches.recheckCluster()
-		return w.fail(wireCode(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints")
+		return w.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints")
 	case isTLSMismatch(err):
 		return w.fail(CodeUnavailable, "no connection: "+describeWatchFailure(err))
 	default:

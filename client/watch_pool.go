@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -60,7 +61,7 @@ func (p *watchPool) failed(conn *pooledConn, err error) {
 	switch {
 	case errors.Is(err, errWatchSilent):
 		conn.failed(nodeSilent)
-	case rejected && rejection.Code != wireCode(kvoncev1.Code_BUSY):
+	case rejected && rejection.Code != convert.Code(kvoncev1.Code_BUSY):
 		conn.failed(nodeUnusable)
 	}
 }

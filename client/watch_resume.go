@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -213,7 +214,7 @@ func (w *watcher) reset(reason string) error {
 		return nil // there is no position to lose
 	}
 	if !w.resets {
-		return w.fail(wireCode(kvoncev1.Code_HISTORY_GONE), reason+"; list the keys again")
+		return w.fail(convert.Code(kvoncev1.Code_HISTORY_GONE), reason+"; list the keys again")
 	}
 	w.c.config.log.Debug("watch reset", "reason", reason)
 	w.mode, w.revision = kvoncev1.WatchRequest_LIST_AND_FOLLOW, 0
@@ -236,7 +237,7 @@ func (w *watcher) interruption(ctx context.Context, connErr error) error {
 	if w.c.ctx.Err() != nil {
 		return w.fail(CodeClosed, "")
 	}
-	err := w.fail(wireCode(kvoncev1.Code_CANCELLED), "")
+	err := w.fail(convert.Code(kvoncev1.Code_CANCELLED), "")
 	if connErr != nil {
 		err = w.fail(CodeUnavailable, describeWatchFailure(connErr)+w.c.engine.lookups.suffix())
 	}

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -107,7 +108,7 @@ func (s *watchStream) receive(timeout time.Duration) (*watchFrame, error) {
 		return nil, s.explain(err)
 	}
 	if r := s.frame.failure; r != nil {
-		return nil, &Error{Code: wireCode(r.GetCode()), Outcome: NotApplied, Message: r.GetMessage(), Limit: r.GetLimit()}
+		return nil, &Error{Code: convert.Code(r.GetCode()), Outcome: NotApplied, Message: r.GetMessage(), Limit: r.GetLimit()}
 	}
 	return &s.frame, nil
 }

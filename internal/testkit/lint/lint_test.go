@@ -31,7 +31,7 @@ var allowedImports = map[string][]string{
 	"broker/kvservicebus": {"broker/internal/adapter", "client/consume", "client/sqloutbox"},
 	"broker/kvsmq":        {"broker/internal/adapter", "client/consume", "client/sqloutbox"},
 	"broker/kvsqs":        {"broker/internal/adapter", "client/consume", "client/sqloutbox"},
-	"client": {"client/consume", "client/inboxfile", "client/internal/grace",
+	"client": {"client/consume", "client/inboxfile", "client/internal/convert", "client/internal/grace",
 		"client/internal/journal", "client/internal/label", "client/internal/transfer",
 		"internal/state/access", "internal/state/downstream", "internal/state/inboxlimits",
 		"internal/sys/backoff", "internal/sys/logthrottle", "internal/sys/typed",

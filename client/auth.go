@@ -19,7 +19,7 @@ import (
 
 // WithToken authenticates with a bearer token. It requires [WithTLS], except on loopback addresses.
 func WithToken(token string) Option {
-	return func(c *config) { c.token = func() (string, error) { return token, nil } }
+	return func(c *config) { c.Token = func() (string, error) { return token, nil } }
 }
 
 // WithTokenFile is like [WithToken], but reads the token from a file. The file is read for each
@@ -33,7 +33,7 @@ func WithTokenFile(path string) Option {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		read = sync.OnceValues(read)
 	}
-	return func(c *config) { c.token = read }
+	return func(c *config) { c.Token = read }
 }
 
 var (
@@ -49,10 +49,10 @@ func malformed(token string) bool {
 // checkToken rejects a malformed token. An unreadable token file is not an error yet, because the
 // file may be created before the token is needed.
 func (c *config) checkToken() error {
-	if c.token == nil {
+	if c.Token == nil {
 		return nil
 	}
-	if token, err := c.token(); err == nil && malformed(token) {
+	if token, err := c.Token(); err == nil && malformed(token) {
 		return fmt.Errorf("client: %w", errMalformedToken)
 	}
 	return nil
@@ -87,7 +87,7 @@ func NewToken() (token string, hash []byte) {
 
 // ChangeAccess atomically changes users, roles and tokens. It requires the administer permission.
 func (c Commands) ChangeAccess(ctx context.Context, changes ...*kvoncev1.AccessChange) (Meta, error) {
-	r, err := c.submit(ctx, command{op: "change access", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_ChangeAccess{
+	r, err := c.submit(ctx, command{Op: "change access", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_ChangeAccess{
 		ChangeAccess: &kvoncev1.ChangeAccess{Changes: changes}}}})
 	return r.Meta, err
 }

@@ -114,7 +114,7 @@ func (b *batch) sendTogether(ctx context.Context, entries []batchEntry) (rest []
 		messages[i] = e.pb
 	}
 	resp, failure := b.consumer.submit(ctx, b.consumer.newBatch("process", messages).after(b.lost))
-	b.lost = resp.lost
+	b.lost = resp.Lost
 	// Without a usable cluster, single calls would fail in the same way, and each could take as long.
 	if failure != nil && ctx.Err() == nil && !hasCodeOf(failure, ErrUnavailable, ErrUnauthenticated) {
 		return nil, true

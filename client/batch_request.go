@@ -38,20 +38,20 @@ func (c *Consumer) submitSingly(
 
 // ran reports whether a batch has a result for its message i. Otherwise the message must be resent.
 func (r *inboxResponse) ran(i int) bool {
-	batch := r.response.GetBatch()
+	batch := r.Response.GetBatch()
 	return i < len(batch) && batch[i].GetCode() != kvoncev1.Code_NOT_RUN
 }
 
 // part returns the result of a batch's message that ran, as Consumer.submit does for a single call.
 func (r *inboxResponse) part(op string, i int) (inboxResponse, *Error) {
 	one := *r
-	one.response = r.response.GetBatch()[i].Single(r.response)
-	if one.response.GetCode() == kvoncev1.Code_OK {
+	one.Response = r.Response.GetBatch()[i].Single(r.Response)
+	if one.Response.GetCode() == kvoncev1.Code_OK {
 		return one, nil
 	}
 	outcome := Unknown
-	if r.lost == nil && one.response.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED {
+	if r.Lost == nil && one.Response.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED {
 		outcome = NotApplied
 	}
-	return inboxResponse{}, convert.Error(op, r.node, one.response, outcome)
+	return inboxResponse{}, convert.Error(op, r.Node, one.Response, outcome)
 }

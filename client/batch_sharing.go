@@ -35,8 +35,8 @@ func (c *Client) noteFeatureLevel(r *kvoncev1.InboxResult) {
 // fallback from a batch does not keep.
 func (c *Consumer) mayShare(m *Message) bool {
 	config := &c.client.config
-	needsOrder := config.ordered || (m.Entity != "" && !c.entitiesTakeTurns)
-	return c.holdsMessages || (config.tracer == nil && config.maxUnresolved == 0 && !needsOrder)
+	needsOrder := config.Ordered || (m.Entity != "" && !c.entitiesTakeTurns)
+	return c.holdsMessages || (config.Tracer == nil && config.MaxUnresolved == 0 && !needsOrder)
 }
 
 // callShared is like Consumer.call, but lets the call share a batch once the cluster has reported

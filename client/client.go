@@ -79,7 +79,7 @@ func Open(ctx context.Context, options ...Option) (*Client, error) {
 		return nil, err
 	}
 	c := newClient(context.WithoutCancel(ctx), config)
-	if config.journal != "" {
+	if config.Journal != "" {
 		if err := c.openJournal(); err != nil {
 			c.cancel()
 			return nil, journalError(err)

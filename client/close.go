@@ -54,7 +54,7 @@ func (c *Client) Close(ctx context.Context) error {
 
 func (c *Client) close(ctx context.Context) error {
 	if n := c.leasedHandlers.Load(); n > 0 {
-		c.config.log.Warn("closing the client while handlers are running, so their results cannot be recorded; "+
+		c.config.Log.Warn("closing the client while handlers are running, so their results cannot be recorded; "+
 			"wait for them first", "handlers", n)
 	}
 	c.mu.Lock()

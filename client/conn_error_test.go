@@ -39,7 +39,7 @@ func TestDescribeConnErrorStripsGRPCWrapping(t *testing.T) {
 // In a cluster without a leader, the client switches between nodes and may have no connection when
 // the call times out. The error must still report the refused registration.
 func TestTimeoutErrorReportsRefusedRegistration(t *testing.T) {
-	e := newEngine(&config{endpoints: []string{"a"}, timing: defaultTiming()})
+	e := newEngine(&config{Endpoints: []string{"a"}, timing: defaultTiming()})
 	e.registering = newCall(kindRegister, "register")
 	e.registering.rejection = &kvoncev1.Response{Code: kvoncev1.Code_NOT_READY, Message: "the cluster has no leader"}
 	require.EqualError(t, e.waitError(newCall(kindWrite, "put")), "put: NOT_READY: registration: the cluster has no leader (outcome not_applied)")
@@ -53,7 +53,7 @@ func TestTokenFileIgnoresWhitespaceAndBOM(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		var c config
 		WithTokenFile(path)(&c)
-		token, err := c.token()
+		token, err := c.Token()
 		require.NoError(t, err)
 		require.Equal(t, "kvonce_A", token)
 	}

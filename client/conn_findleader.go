@@ -251,7 +251,7 @@ func (cn *connector) record(ctx context.Context, addr string, err error) {
 		engine.endpoints.suggest(addr, successor.welcome.GetIncarnation())
 	case ctx.Err() == nil: // The node is not at fault if the round was cancelled.
 		engine.endpoints.markFailed(addr, time.Now())
-		engine.config.log.Debug("connection attempt failed", "endpoint", addr, "err", err)
+		engine.config.Log.Debug("connection attempt failed", "endpoint", addr, "err", err)
 		cn.noteFailure(err)
 	}
 }

@@ -17,7 +17,7 @@ func (e *engine) startForwarding(s *stream, leader *kvoncev1.Leader) {
 	}
 	s.forwarding = true
 	e.forwarded = true
-	e.config.log.Debug("the leader is unreachable; its follower forwards the requests",
+	e.config.Log.Debug("the leader is unreachable; its follower forwards the requests",
 		"leader", leader.GetNodeId(), "address", leader.GetClientAddress(), "node", s.node)
 }
 

@@ -97,7 +97,7 @@ var callsOfEachKind = map[string]func(context.Context, *Client) error{
 	"watch": listConsistently,
 	"query": func(ctx context.Context, c *Client) error { return err1(c.Settings(ctx)) },
 	"status": func(ctx context.Context, c *Client) error {
-		return err1(c.Status(ctx, c.config.endpoints[0]))
+		return err1(c.Status(ctx, c.config.Endpoints[0]))
 	},
 	"backup": func(ctx context.Context, c *Client) error {
 		backup, err := c.Snapshot(ctx)

@@ -84,7 +84,7 @@ func (c *Client) recordConnError(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.engine.connErr = err
-	c.config.log.Debug("no connection", "err", err)
+	c.config.Log.Debug("no connection", "err", err)
 }
 
 // serve uses a session until it fails or is retired. If the session was forwarded and the leader
@@ -94,7 +94,7 @@ func (c *Client) serve(s *session) *session {
 		s.discard()
 		return nil
 	}
-	c.config.log.Debug("connected", "endpoint", s.stream.addr, "node", s.stream.node)
+	c.config.Log.Debug("connected", "endpoint", s.stream.addr, "node", s.stream.node)
 	s.start()
 	next := c.monitorSession(s)
 	c.mu.Lock()
@@ -126,8 +126,8 @@ func (c *Client) install(s *session) bool {
 // becomes unresponsive. It returns the session that replaces s, if it has found one.
 func (c *Client) monitorSession(s *session) *session {
 	interval := c.config.timing.check
-	if c.config.ttl > 0 {
-		interval = min(interval, max(c.config.ttl/20, minPatience/10))
+	if c.config.TTL > 0 {
+		interval = min(interval, max(c.config.TTL/20, minPatience/10))
 	}
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -147,7 +147,7 @@ func (c *Client) monitorSession(s *session) *session {
 			}
 		case now := <-ticker.C:
 			if s.checkUnresponsive(now) {
-				c.config.log.Debug("node is unresponsive; reconnecting", "endpoint", s.stream.addr, "node", s.stream.node)
+				c.config.Log.Debug("node is unresponsive; reconnecting", "endpoint", s.stream.addr, "node", s.stream.node)
 				s.cancel()
 				<-s.done
 				return nil

@@ -188,6 +188,6 @@ func (s *session) reportToPool() {
 // authenticatesConnections reports whether the client may be identified by a certificate. Each
 // stream reads the token again, but only a new connection reads the certificate.
 func (c *config) authenticatesConnections() bool {
-	reloadsCertificate := c.tls != nil && c.tls.GetClientCertificate != nil
-	return c.token == nil || reloadsCertificate
+	reloadsCertificate := c.TLS != nil && c.TLS.GetClientCertificate != nil
+	return c.Token == nil || reloadsCertificate
 }

@@ -75,11 +75,11 @@ func (c *Client) dialWith(addr string, dns *lookup, extra ...grpc.DialOption) (*
 	if typed.Loopback(addr) {
 		options = append(options, grpc.WithNoProxy())
 	}
-	if c.config.token != nil {
-		options = append(options, grpc.WithPerRPCCredentials(bearer{c.config.token, typed.Loopback(addr)}))
+	if c.config.Token != nil {
+		options = append(options, grpc.WithPerRPCCredentials(bearer{c.config.Token, typed.Loopback(addr)}))
 	}
 	// gRPC uses the first resolver for a scheme, so one in the caller's options takes precedence.
-	options = append(slices.Concat(options, extra, c.config.dial), grpc.WithResolvers(dns))
+	options = append(slices.Concat(options, extra, c.config.DialOptions), grpc.WithResolvers(dns))
 	conn, err := grpc.NewClient(addr, options...)
 	// Match the text, because gRPC exports no error value for this case.
 	if err != nil && strings.Contains(err.Error(), "require transport level security") {
@@ -237,7 +237,7 @@ func (s *session) receive() {
 		s.client.engine.connErr = err
 		s.stream.failure = cmp.Or(s.stream.failure, connUnusable)
 		s.client.engine.endpoints.markFailed(s.stream.addr, time.Now())
-		s.client.config.log.Debug("stream closed", "endpoint", s.stream.addr, "node", s.stream.node, "err", err)
+		s.client.config.Log.Debug("stream closed", "endpoint", s.stream.addr, "node", s.stream.node, "err", err)
 	}
 	s.client.engine.drop(s.stream, time.Now())
 	s.client.wakeLocked()

@@ -16,7 +16,7 @@ var standbyDelay = backoff.New(16*time.Second, time.Minute)
 
 // standbyAddrs returns the addresses at which a client keeps a connection.
 func standbyAddrs(config *config, e *endpoints) []string {
-	if config.tls == nil {
+	if config.TLS == nil {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(e.configured), e.mayBeLoadBalancer)

@@ -17,7 +17,7 @@ import (
 
 // asIfEncrypted gives a new client the standby addresses that it would have with TLS.
 func asIfEncrypted(c *Client) *Client {
-	c.sessionConns.standby = standbyAddrs(&config{tls: &tls.Config{}}, c.engine.endpoints)
+	c.sessionConns.standby = standbyAddrs(&config{TLS: &tls.Config{}}, c.engine.endpoints)
 	return c
 }
 

@@ -17,10 +17,10 @@ import (
 )
 
 func (c *Client) encryption() credentials.TransportCredentials {
-	if c.config.tls == nil {
+	if c.config.TLS == nil {
 		return insecure.NewCredentials()
 	}
-	config := c.config.tls.Clone()
+	config := c.config.TLS.Clone()
 	creds := &tlsCredentials{client: c}
 	if get := config.GetClientCertificate; get != nil {
 		config.GetClientCertificate = func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {

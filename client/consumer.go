@@ -159,8 +159,8 @@ func (c *Consumer) newCall(op string, key []byte, k *kvoncev1.InboxCall) *call {
 
 func (c *Consumer) newCommand(op string, pb *kvoncev1.Command) *call {
 	// The client reads a begin call again, and a dial option may add an interceptor that reads any.
-	opaque := pb.GetInbox().GetBegin() == nil && len(c.client.config.dial) == 0
-	return newCommand(kindWrite, command{op: op, opaque: opaque, pb: pb})
+	opaque := pb.GetInbox().GetBegin() == nil && len(c.client.config.DialOptions) == 0
+	return newCommand(kindWrite, command{Op: op, Opaque: opaque, Proto: pb})
 }
 
 // conclude reports the response to a message's call, or the failure of its request, and returns the
@@ -214,7 +214,7 @@ func (c *Consumer) submit(ctx context.Context, x *call) (inboxResponse, *Error) 
 	for resends := 0; ; resends++ {
 		r, err := c.client.do(ctx, x)
 		if err == nil {
-			return inboxResponse{response: r, node: x.node, sent: x.sent, lost: x.lost}, nil
+			return inboxResponse{Response: r, Node: x.node, Sent: x.sent, Lost: x.lost}, nil
 		}
 		resend := err.Outcome != NotApplied && isResponseLost(err.Code) && resends < maxResends && ctx.Err() == nil
 		if x.lost != nil || err.Outcome == Applied { // a request may have run, but its result is lost
@@ -230,7 +230,7 @@ func (c *Consumer) submit(ctx context.Context, x *call) (inboxResponse, *Error) 
 		if err.Outcome == NotApplied {
 			return inboxResponse{}, err
 		}
-		return inboxResponse{lost: cmp.Or(x.lost, x)}, err
+		return inboxResponse{Lost: cmp.Or(x.lost, x)}, err
 	}
 }
 

@@ -142,7 +142,7 @@ func TestBeginRetriesShareOneGrant(t *testing.T) {
 		})
 		f.restart()
 		a := <-responses
-		require.True(t, a.sent.Before(seen))
+		require.True(t, a.Sent.Before(seen))
 		require.Equal(t, time.Minute, a.leaseRemaining())
 		sent := owners(f)
 		require.Greater(t, len(sent), 2)

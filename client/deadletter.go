@@ -114,7 +114,7 @@ func (x Inbox) Redrive(ctx context.Context, d DeadLetter, newKey, requestKey str
 	if failure != nil {
 		return Redriven{}, failure
 	}
-	return Redriven{convert.Meta(resp.node, resp.response), resp.result().GetPayload(), resp.result().GetPayloadBytes()}, nil
+	return Redriven{convert.Meta(resp.Node, resp.Response), resp.result().GetPayload(), resp.result().GetPayloadBytes()}, nil
 }
 
 // Retry allows a rejected message to run again under its original key, and resets its failure

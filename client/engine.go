@@ -105,11 +105,11 @@ type engine struct {
 func newEngine(c *config) *engine {
 	return &engine{
 		config:    c,
-		log:       logthrottle.Logger{Unthrottled: c.log},
-		endpoints: newEndpoints(c.endpoints, c.pinned),
-		eager:     c.eager,
+		log:       logthrottle.Logger{Unthrottled: c.Log},
+		endpoints: newEndpoints(c.Endpoints, c.Pinned),
+		eager:     c.Eager,
 		streams:   make(map[*stream]struct{}),
-		resends:   resendQueue{ordered: c.ordered},
+		resends:   resendQueue{ordered: c.Ordered},
 		drained:   make(chan struct{}),
 	}
 }
@@ -212,7 +212,7 @@ func (e *engine) finish(c *call, r *kvoncev1.Response, err *Error, storedBytes i
 func (e *engine) updateLifecycle() {
 	e.endLifetime(e.id)
 	if e.id != nil && e.id.spent() && !e.deregistering {
-		e.config.log.Warn("client registration is no longer valid; the next write registers a new client", "client", e.id.id)
+		e.config.Log.Warn("client registration is no longer valid; the next write registers a new client", "client", e.id.id)
 		e.id = nil
 		e.recorder.record(journal.Ended())
 		if e.stream != nil && e.stream.identity != nil {
@@ -351,7 +351,7 @@ func (e *engine) rejectionError(c *call, r *kvoncev1.Response) *Error {
 
 // hasCapacity reports whether a new write may be sent under the identity.
 func (e *engine) hasCapacity() bool {
-	limit := e.config.maxUnresolved
+	limit := e.config.MaxUnresolved
 	tooManyAbandoned := limit != 0 && e.abandoned >= limit
 	return e.id.window.hasCapacity() && !tooManyAbandoned
 }
@@ -423,7 +423,7 @@ func (e *engine) dropIdentity() {
 	}
 	id.ended = true
 	id.clusterLost = true
-	e.config.log.Warn("all endpoints belong to another cluster; dropping the client registration", "client", id.id)
+	e.config.Log.Warn("all endpoints belong to another cluster; dropping the client registration", "client", id.id)
 	e.releaseUnapplied()
 	for _, c := range slices.Clone(e.resends.calls) {
 		e.finish(c, nil, c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keepResponse)
@@ -443,7 +443,7 @@ func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.registering = nil
 	e.eager = false
 	e.nextTouch = e.lastEntry.Add(e.touchInterval())
-	e.config.log.Debug("registered", "client", e.id.id, "name", e.config.name)
+	e.config.Log.Debug("registered", "client", e.id.id, "name", e.config.Name)
 }
 
 // touchInterval returns how long the client may go without a log entry before it sends a keepalive.

@@ -132,13 +132,13 @@ func newCall(k kind, op string) *call {
 // newCommand returns a call with its own copy of the command. The copy is needed because the
 // command may be resent after the caller has stopped waiting and has reused its buffers.
 func newCommand(k kind, cmd command) *call {
-	c := newCall(k, cmd.op)
-	c.command = cloneCommand(cmd.pb, cmd.opaque)
+	c := newCall(k, cmd.Op)
+	c.command = cloneCommand(cmd.Proto, cmd.Opaque)
 	c.size += c.command.SizeVT()
-	c.conditional = cmd.conditional
-	c.refreshes = cmd.refreshes
-	c.fences = cmd.fences
-	c.sheddable = isSheddable(cmd.pb)
+	c.conditional = cmd.Conditional
+	c.refreshes = cmd.Refreshes
+	c.fences = cmd.Fences
+	c.sheddable = isSheddable(cmd.Proto)
 	if k == kindWrite {
 		c.salt = newSalt()
 	}
@@ -171,7 +171,7 @@ func newRead(op string, r *kvoncev1.Read) *call {
 
 // newResend returns a new call that repeats the command of c, whose response was lost.
 func (c *call) newResend() *call {
-	return newCommand(c.kind, command{op: c.op, pb: c.command}).after(c)
+	return newCommand(c.kind, command{Op: c.op, Proto: c.command}).after(c)
 }
 
 // after marks c as repeating work of a request whose response was lost, unless that request is nil.

@@ -15,7 +15,7 @@ func TestOpaqueCommandIsACopyWithTheSameEncoding(t *testing.T) {
 	pb := &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: &kvoncev1.InboxCall{MessageKey: []byte("key"),
 		Kind: &kvoncev1.InboxCall_Process{Process: &kvoncev1.Process{Result: result}}}}}
 	want := proto.CloneOf(pb)
-	first := newCommand(kindWrite, command{pb: pb, opaque: true})
+	first := newCommand(kindWrite, command{Proto: pb, Opaque: true})
 	clear(result)
 	first.identity = &identity{}
 	for _, c := range []*call{first, first.newResend()} {

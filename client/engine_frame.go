@@ -262,8 +262,8 @@ func (f *frame) send(c *call) {
 func (e *engine) registration(c *call) *kvoncev1.Register {
 	return &kvoncev1.Register{
 		Verifier: verifierOf(c.secret),
-		Name:     e.config.name,
-		TtlMs:    uint64(e.config.ttl.Milliseconds()),
-		Ordered:  e.config.ordered,
+		Name:     e.config.Name,
+		TtlMs:    uint64(e.config.TTL.Milliseconds()),
+		Ordered:  e.config.Ordered,
 	}
 }

@@ -52,7 +52,7 @@ func isUnordered(d *kvoncev1.Delivery) bool { return d != nil && len(d.GetEntity
 
 // setDeadline records when the caller of a new call stops waiting, if overload may shed that call.
 func (c *call) setDeadline(config *config, deadline, now time.Time) {
-	clientKeepsOrder := config.ordered || config.forLocks
+	clientKeepsOrder := config.Ordered || config.forLocks
 	if c.sheddable && c.lost == nil && !clientKeepsOrder {
 		c.deadline = deadline
 		c.timeout = deadline.Sub(now)

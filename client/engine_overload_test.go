@@ -49,7 +49,7 @@ func newLoadModel(clients int, options ...Option) *loadModel {
 	m := &loadModel{capacity: modelCapacity, now: time.Unix(1, 0), timers: map[time.Time][]func(){},
 		random: rand.New(rand.NewPCG(1, 2))}
 	m.setRoundTrip(modelTick)
-	config := &config{endpoints: []string{"a"}, timing: defaultTiming(), log: slog.New(slog.DiscardHandler)}
+	config := &config{Endpoints: []string{"a"}, timing: defaultTiming(), Log: slog.New(slog.DiscardHandler)}
 	for _, option := range options {
 		option(config)
 	}
@@ -154,7 +154,7 @@ func (m *loadModel) overload() {
 }
 
 func modelPutOf(k kind) *call {
-	return newCommand(k, command{pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: &kvoncev1.Put{}}}})
+	return newCommand(k, command{Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: &kvoncev1.Put{}}}})
 }
 
 func modelPut() *call  { return modelPutOf(kindWrite) }

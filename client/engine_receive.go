@@ -312,7 +312,7 @@ func (e *engine) handleRegisterResponse(s *stream, c *call, r *kvoncev1.Response
 	}
 	c.attempts.settle()
 	permanent := isNonRetryable(r.GetCode()) || r.GetOutcome() == kvoncev1.Outcome_NOT_APPLIED
-	failsBecauseFull := r.GetCode() == kvoncev1.Code_CLIENTS_FULL && e.config.failWhenFull
+	failsBecauseFull := r.GetCode() == kvoncev1.Code_CLIENTS_FULL && e.config.FailWhenFull
 	switch {
 	case r.GetRegistered() != nil:
 		e.registered(c, r.GetRegistered())

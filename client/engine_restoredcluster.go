@@ -24,7 +24,7 @@ func (e *engine) follow(from *kvoncev1.Hello, w *kvoncev1.Welcome) {
 	if !bytes.Equal(from.GetIncarnation(), e.incarnation) {
 		return // The client has already switched, based on another node's response.
 	}
-	e.config.log.Warn("cluster was restored or recovered; switching to the new cluster", "node", w.GetNodeId())
+	e.config.Log.Warn("cluster was restored or recovered; switching to the new cluster", "node", w.GetNodeId())
 	e.incarnation = w.GetIncarnation()
 	e.recorder.record(journal.Followed(w.GetIncarnation(), w.GetSuccession()))
 	if e.id != nil {

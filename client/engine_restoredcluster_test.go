@@ -147,7 +147,7 @@ func TestPartlyAbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 			return a
 		}))
 		put := &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: &kvoncev1.Put{Key: []byte("shared")}}}
-		shared := newCommand(kindWrite, command{op: "put", pb: put})
+		shared := newCommand(kindWrite, command{Op: "put", Proto: put})
 		require.Nil(t, c.begin(testCtx(t), shared))
 		synctest.Wait()
 		c.mu.Lock()

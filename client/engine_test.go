@@ -51,9 +51,9 @@ type trackedCall struct {
 }
 
 func newHistory(t *rapid.T, ordered bool) *history {
-	config := &config{endpoints: []string{"a"}, ordered: ordered, timing: defaultTiming(), log: slog.New(slog.DiscardHandler)}
+	config := &config{Endpoints: []string{"a"}, Ordered: ordered, timing: defaultTiming(), Log: slog.New(slog.DiscardHandler)}
 	h := &history{t: t, registry: newFakeRegistry(), engine: newEngine(config), now: time.Unix(1, 0)}
-	config.maxUnresolved = rapid.IntRange(0, 2).Draw(t, "maxUnresolved")
+	config.MaxUnresolved = rapid.IntRange(0, 2).Draw(t, "maxUnresolved")
 	h.registry.window = rapid.Uint64Range(1, 4).Draw(t, "window")
 	h.registry.responseQuota = rapid.SampledFrom([]int{1, 400, 1 << 20}).Draw(t, "answerCap")
 	return h
@@ -62,7 +62,7 @@ func newHistory(t *rapid.T, ordered bool) *history {
 func (h *history) add() {
 	key := fmt.Sprintf("key %d", len(h.calls))
 	cmd := &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: &kvoncev1.Put{Key: []byte(key)}}}
-	s := &trackedCall{call: newCommand(kindWrite, command{op: "put", pb: cmd}), key: cmd.String()}
+	s := &trackedCall{call: newCommand(kindWrite, command{Op: "put", Proto: cmd}), key: cmd.String()}
 	require.Nil(h.t, h.engine.add(s.call))
 	h.calls = append(h.calls, s)
 }
@@ -318,14 +318,14 @@ func TestEngineGuaranteesHoldUnderRandomFaults(t *testing.T) {
 // A retry that is due on a full stream must wait for a response, not for a timer. Otherwise the
 // sender would spin.
 func TestSenderDoesNotSpinWhenStreamIsFull(t *testing.T) {
-	e := newEngine(&config{endpoints: []string{"a"}, timing: defaultTiming(), log: slog.New(slog.DiscardHandler)})
+	e := newEngine(&config{Endpoints: []string{"a"}, timing: defaultTiming(), Log: slog.New(slog.DiscardHandler)})
 	e.id = newIdentity(nil, &kvoncev1.Registered{ClientId: 1, TtlMs: 300_000, Window: 1024})
 	l, now := newStream("a", "n", e.id), time.Unix(1, 0)
 	e.lastEntry = now
 	e.install(l, nil)
 	for range 8 {
 		put := &kvoncev1.Put{Key: []byte("k"), Value: make([]byte, 1<<20)}
-		require.Nil(t, e.add(newCommand(kindWrite, command{op: "put", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: put}}})))
+		require.Nil(t, e.add(newCommand(kindWrite, command{Op: "put", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: put}}})))
 	}
 	sent := e.collect(l, now)
 	busy := refusal(kvoncev1.Code_BUSY)

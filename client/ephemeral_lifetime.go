@@ -52,7 +52,7 @@ func (l *lifetime) untilNextCheckLocked() time.Duration {
 }
 
 func (l *lifetime) checkPeriodically() {
-	l.check()
+	l.Check()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.Context.Err() == nil {
@@ -63,29 +63,29 @@ func (l *lifetime) checkPeriodically() {
 // Err implements [context.Context]. It checks the deadline first, because the timer may not have
 // fired yet after a process pause.
 func (l *lifetime) Err() error {
-	l.check()
+	l.Check()
 	return l.Context.Err()
 }
 
 // Done implements [context.Context]. Like Err, it checks the deadline first.
 func (l *lifetime) Done() <-chan struct{} {
-	l.check()
+	l.Check()
 	return l.Context.Done()
 }
 
-// check ends the lifetime if its deadline has passed. It consults the wall clock too, because the
+// Check ends the lifetime if its deadline has passed. It consults the wall clock too, because the
 // monotonic clock stops while the machine sleeps.
-func (l *lifetime) check() {
-	deadline, now := l.validUntil(), time.Now()
+func (l *lifetime) Check() {
+	deadline, now := l.ValidUntil(), time.Now()
 	if !now.Before(deadline) || !now.Round(0).Before(deadline) {
 		// Call l.end even if the lifetime has already ended, because a concurrent call may not have
 		// cancelled the locks' contexts yet.
-		l.end(fmt.Sprintf("the registration was not renewed for %v; the cluster was unreachable, the token was "+
+		l.End(fmt.Sprintf("the registration was not renewed for %v; the cluster was unreachable, the token was "+
 			"rejected, or this process was suspended", l.duration), nil)
 	}
 }
 
-func (l *lifetime) validUntil() time.Time {
+func (l *lifetime) ValidUntil() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.deadline
@@ -100,8 +100,8 @@ func (l *lifetime) extend(sent time.Time) {
 	}
 }
 
-// end cancels the context. The client then stops renewing the registration.
-func (l *lifetime) end(reason string, cause error) {
+// End cancels the context. The client then stops renewing the registration.
+func (l *lifetime) End(reason string, cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.timer.Stop()
@@ -145,11 +145,11 @@ func (e *engine) endLifetime(id *identity) {
 	switch {
 	case id == nil || id.lifetime == nil:
 	case e.closing:
-		id.lifetime.end("", ErrClosed)
+		id.lifetime.End("", ErrClosed)
 	case id.clusterLost || e.fromOldCluster(id):
-		id.lifetime.end("the cluster was restored or replaced", nil)
+		id.lifetime.End("the cluster was restored or replaced", nil)
 	case id.ended:
-		id.lifetime.end("the registration expired", nil)
+		id.lifetime.End("the registration expired", nil)
 	}
 }
 

@@ -73,7 +73,7 @@ func (c *Consumer) acquire(ctx context.Context, m Message, alone bool) (*Grant, 
 			r := resp.receipt()
 			return nil, &r, nil
 		}
-		end := resp.sent.Add(resp.leaseRemaining())
+		end := resp.Sent.Add(resp.leaseRemaining())
 		g := c.grant(ctx, &m, &resp, end)
 		if time.Now().Before(end) {
 			return g, nil, nil
@@ -167,7 +167,7 @@ func (g *Grant) Extend(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if cause := g.extendDeadline(resp.sent.Add(resp.leaseRemaining())); cause != nil {
+	if cause := g.extendDeadline(resp.Sent.Add(resp.leaseRemaining())); cause != nil {
 		return &Error{Op: "extend", Code: CodeLeaseOver, Outcome: NotApplied, Cause: cause}
 	}
 	return nil

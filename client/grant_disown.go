@@ -57,7 +57,7 @@ func (b disownedBegin) newRelease(fence uint64) *call {
 	release := &kvoncev1.InboxCall{Consumer: b.consumer, MessageKey: b.key,
 		Kind: &kvoncev1.InboxCall_Abandon{Abandon: &kvoncev1.Abandon{Fence: fence, NotSent: true}}}
 	pb := &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: release}}
-	c := newCommand(kindWrite, command{op: "abandon", pb: pb})
+	c := newCommand(kindWrite, command{Op: "abandon", Proto: pb})
 	c.releasesGrant = true
 	return c
 }

@@ -51,12 +51,12 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, error) {
 	d := c.newTask(m).handle(ctx, h)
 	if d.action == actionStop && !errors.Is(d.err, ErrClosed) {
-		c.client.config.log.Error("consumer is misconfigured; the message was not consumed",
+		c.client.config.Log.Error("consumer is misconfigured; the message was not consumed",
 			c.logArgs(&m, "consumer", c.name, "err", d.err)...)
 	}
 	if m.Delivery != nil {
 		if err := d.reportTo(m.Delivery); err != nil {
-			c.client.config.log.Warn("failed to report the delivery result to the queue",
+			c.client.config.Log.Warn("failed to report the delivery result to the queue",
 				c.logArgs(&m, "consumer", c.name, "err", err)...)
 		}
 	}

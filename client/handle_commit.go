@@ -28,7 +28,7 @@ func (t *task) complete(ctx context.Context, g *Grant, w *Work) (Receipt, error)
 	if !t.consumer.holdsMessages || !t.waitsWithGrant(err) {
 		return r, err
 	}
-	t.consumer.client.config.log.Warn("waiting to record a message's result",
+	t.consumer.client.config.Log.Warn("waiting to record a message's result",
 		logArgs(&t.message, "consumer", t.consumer.name, "err", err)...)
 	defer g.keepAlive()()
 	for t.waitsWithGrant(err) && ctx.Err() == nil {

@@ -62,7 +62,7 @@ func everyInboxResponse() (all []*kvoncev1.Response) {
 // goAction returns the action that the Go client reports to the queue for the given response, or ""
 // if the client holds a grant.
 func goAction(t *testing.T, op string, response *kvoncev1.Response) string {
-	r := &inboxResponse{response: response}
+	r := &inboxResponse{Response: response}
 	err := r.failure(op, &Message{})
 	if response.GetCode() != kvoncev1.Code_OK {
 		err = convert.Error(op, "", response, convert.Outcome(response.GetOutcome()))

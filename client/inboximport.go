@@ -31,7 +31,7 @@ func (x Inbox) Import(ctx context.Context, consumer string, r io.Reader, o inbox
 
 func (x Inbox) orLogWarnings(consumer string, o inboxfile.ImportOptions) inboxfile.ImportOptions {
 	if o.OnWarning == nil {
-		o.OnWarning = func(warning string) { x.client.config.log.Warn(warning, "consumer", consumer) }
+		o.OnWarning = func(warning string) { x.client.config.Log.Warn(warning, "consumer", consumer) }
 	}
 	return o
 }
@@ -137,7 +137,7 @@ func importFull(message string) error {
 func (t *importTarget) Insert(ctx context.Context, items []transfer.Item) ([]transfer.Decision, error) {
 	return decideItems(items, func(items []*kvoncev1.InboxItem) ([]byte, error) {
 		c := t.inbox.client
-		cmd := command{op: transfer.ImportOp, opaque: len(c.config.dial) == 0, pb: &kvoncev1.Command{
+		cmd := command{Op: transfer.ImportOp, Opaque: len(c.config.DialOptions) == 0, Proto: &kvoncev1.Command{
 			Kind: &kvoncev1.Command_ImportItems{ImportItems: &kvoncev1.ImportItems{Consumer: []byte(t.consumer), Items: items}}}}
 		for {
 			r, err := c.do(ctx, newCommand(kindUnregistered, cmd))

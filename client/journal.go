@@ -71,7 +71,7 @@ func (r *recorder) take() []journal.Change {
 
 // openJournal opens the journal and restores the engine state that the previous process left.
 func (c *Client) openJournal() error {
-	j, err := journal.Open(c.config.journal)
+	j, err := journal.Open(c.config.Journal)
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (e *engine) restore(s *journal.State) error {
 	if s.Registered == nil {
 		return nil
 	}
-	if s.Registered.GetOrdered() != e.config.ordered {
+	if s.Registered.GetOrdered() != e.config.Ordered {
 		return errOrdered
 	}
 	e.id, e.secret, e.eager = newIdentity(s.Secret, s.Registered), nil, false
@@ -118,12 +118,12 @@ func (e *engine) restore(s *journal.State) error {
 	for _, r := range s.Requests {
 		e.restoreCall(r)
 	}
-	e.config.log.Info("resuming client from journal", "client", e.id.id, "unresolved", len(s.Requests))
+	e.config.Log.Info("resuming client from journal", "client", e.id.id, "unresolved", len(s.Requests))
 	return nil
 }
 
 func (e *engine) restoreCall(r journal.Request) {
-	c := newCommand(kindWrite, command{op: "resume", pb: r.Write.GetCommand()})
+	c := newCommand(kindWrite, command{Op: "resume", Proto: r.Write.GetCommand()})
 	c.label, c.salt, c.identity, c.seq = r.Label, r.Write.GetSalt(), e.id, r.Write.GetSequence()
 	c.attempts.lost = true // The previous process may have sent the request.
 	e.orphan(c)
@@ -165,7 +165,7 @@ func (f *frame) probe() {
 	if id.probe != nil || f.engine.deregistering || !id.window.hasCapacity() || !f.hasCapacity(frameOverhead) {
 		return
 	}
-	id.probe = newCommand(kindWrite, command{op: "resume", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{}}}})
+	id.probe = newCommand(kindWrite, command{Op: "resume", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{}}}})
 	f.engine.orphan(id.probe)
 	f.assignAndSend(id.probe)
 }
@@ -211,7 +211,7 @@ func outdatedBy(c *call, r *kvoncev1.Response) kvoncev1.Code {
 func (e *engine) stop(code Code, message string) {
 	if e.stopped == nil {
 		e.stopped = &Error{Code: code, Message: message}
-		e.config.log.Error("client stopped", "code", code, "reason", message)
+		e.config.Log.Error("client stopped", "code", code, "reason", message)
 	}
 	e.recorder.endProbe()
 	e.failUnsent(code, message)
@@ -265,9 +265,9 @@ func (c *Client) closeJournal() {
 		return
 	}
 	if err := c.sync(); err != nil { // The next process resolves any requests whose results were not written.
-		c.config.log.Error("failed to flush the journal", "err", err)
+		c.config.Log.Error("failed to flush the journal", "err", err)
 	}
 	if err := c.journal.Close(); err != nil {
-		c.config.log.Error("failed to close the journal", "err", err)
+		c.config.Log.Error("failed to close the journal", "err", err)
 	}
 }

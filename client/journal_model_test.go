@@ -153,7 +153,7 @@ func (h *durableHistory) submitLabeled(label string, delta int64) {
 	}
 	h.labels[label] = nil
 	delete(h.unused, label)
-	c := newCommand(kindWrite, command{op: "increment", pb: incrementOf(label, delta)})
+	c := newCommand(kindWrite, command{Op: "increment", Proto: incrementOf(label, delta)})
 	c.label = label
 	if h.engine.add(c) == nil {
 		h.waiting[label] = c

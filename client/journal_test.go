@@ -324,7 +324,7 @@ func TestLabelsExpireByClusterTime(t *testing.T) {
 		j, err := journal.Open(journalPath(t))
 		require.NoError(t, err)
 		decide := func(label string) {
-			c := newCommand(kindWrite, command{op: "put", pb: &kvoncev1.Command{}})
+			c := newCommand(kindWrite, command{Op: "put", Proto: &kvoncev1.Command{}})
 			c.label, c.seq, c.identity = label, 1, &identity{}
 			e.recorder.sent(c)
 			e.recordResponse(c, appliedWithResponse, &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, ClusterTimeMs: 1000})

@@ -24,17 +24,17 @@ type Commands struct {
 
 // command is a write request built by a method of Commands.
 type command struct {
-	op string
-	pb *kvoncev1.Command
-	// conditional makes a failed comparison an error, even if the response is obtained later
+	Op    string
+	Proto *kvoncev1.Command
+	// Conditional makes a failed comparison an error, even if the response is obtained later
 	// through UnknownError.Wait.
-	conditional bool
-	// refreshes does the same for the missing key of a single refresh.
-	refreshes bool
-	// fences is the number of lock checks that precede the caller's operations.
-	fences int
-	// opaque is true if only the node reads the command once it is submitted.
-	opaque bool
+	Conditional bool
+	// Refreshes does the same for the missing key of a single refresh.
+	Refreshes bool
+	// Fences is the number of lock checks that precede the caller's operations.
+	Fences int
+	// Opaque is true if only the node reads the command once it is submitted.
+	Opaque bool
 }
 
 // PutResult is the result of [Commands.Put] and [Commands.CompareAndSwap].
@@ -166,7 +166,7 @@ func deleteOf(key string, options []DeleteOption) *kvoncev1.Delete {
 // DeleteRange atomically removes the keys in [start, end). An empty end means no upper bound.
 func (c Commands) DeleteRange(ctx context.Context, start, end string) (DeleteResult, error) {
 	d := &kvoncev1.DeleteRange{Start: []byte(start), End: []byte(end)}
-	r, err := c.submit(ctx, command{op: "delete range", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_DeleteRange{DeleteRange: d}}})
+	r, err := c.submit(ctx, command{Op: "delete range", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_DeleteRange{DeleteRange: d}}})
 	return DeleteResult{Meta: r.Meta, Deleted: firstOp(r).Deleted}, err
 }
 
@@ -211,7 +211,7 @@ func (c Commands) Append(ctx context.Context, key string, suffix []byte) (Append
 //	c.CompareAndSwap(ctx, client.Absent("k"), value)
 func (c Commands) CompareAndSwap(ctx context.Context, condition Cmp, value []byte, options ...PutOption) (PutResult, error) {
 	key := string(condition.pb.GetKey())
-	r, err := c.Txn().If(condition).Then(OpPut(key, value, options...)).submit(ctx, command{op: "compare and swap", conditional: true})
+	r, err := c.Txn().If(condition).Then(OpPut(key, value, options...)).submit(ctx, command{Op: "compare and swap", Conditional: true})
 	return PutResult{r.Meta, firstOp(r).Previous, r.Lifetime}, err
 }
 
@@ -222,7 +222,7 @@ func (c Commands) SetSettings(ctx context.Context, settings map[string]uint64) (
 		s.Settings = append(s.Settings, &kvoncev1.SetSettings_Setting{Name: name, Value: value})
 	}
 	sortSettings(s.Settings) // map iteration order must not affect the command
-	r, err := c.submit(ctx, command{op: "set settings", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: s}}})
+	r, err := c.submit(ctx, command{Op: "set settings", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: s}}})
 	return r.Meta, err
 }
 
@@ -231,7 +231,7 @@ func (c Commands) submitForKey(ctx context.Context, op, key string, cmd *kvoncev
 	if key == "" {
 		return Result{}, c.reject(ctx, op, keyEmpty(op))
 	}
-	return c.submit(ctx, command{op: op, pb: cmd})
+	return c.submit(ctx, command{Op: op, Proto: cmd})
 }
 
 func keyEmpty(op string) error {

@@ -22,7 +22,7 @@ func TestCommandsEncodeRequestsAndDecodeResults(t *testing.T) {
 		Deleted: 2, Number: -3, Length: 4, Previous: &kvoncev1.KeyValue{Key: []byte("k"), Value: []byte("old"), Version: 5, TtlMs: 1500},
 	}}}}}
 	c := Commands{submit: func(_ context.Context, cmd command) (Result, error) {
-		got = cmd.pb
+		got = cmd.Proto
 		return convert.Result("n1", result), nil
 	}}
 	ctx := t.Context()
@@ -82,7 +82,7 @@ func wire(cmd *kvoncev1.Command) string {
 func TestTxnEncodesComparisonsAndOperations(t *testing.T) {
 	var got *kvoncev1.Command
 	c := Commands{submit: func(_ context.Context, cmd command) (Result, error) {
-		got = cmd.pb
+		got = cmd.Proto
 		return Result{}, nil
 	}}
 	_, err := c.Txn().

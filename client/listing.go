@@ -33,7 +33,7 @@ func (c *Client) GetPrefix(ctx context.Context, prefix string, options ...ReadOp
 		return Page{}, invalidField("get prefix", errCountOnly.Error())
 	}
 	w := c.newLister("get prefix", prefix, PrefixEnd(prefix), o)
-	w.relists = true
+	w.Relists = true
 	var all Page
 	err := w.run(ctx, func(b WatchBatch) bool {
 		if b.Reset {
@@ -67,8 +67,8 @@ func (o *readOptions) checkConsistent(op, name string) error {
 
 // newLister returns a watch that ends after its listing.
 func (c *Client) newLister(op, start, end string, o *readOptions) *watcher {
-	return &watcher{c: c, op: op, start: start, end: end, heartbeat: defaultWatchHeartbeat,
-		mode: kvoncev1.WatchRequest_LIST_ONLY, keysOnly: o.keysOnly}
+	return &watcher{c: c, Op: op, Start: start, End: end, Heartbeat: defaultWatchHeartbeat,
+		mode: kvoncev1.WatchRequest_LIST_ONLY, KeysOnly: o.keysOnly}
 }
 
 // consistentPages implements [Consistent].

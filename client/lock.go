@@ -137,7 +137,7 @@ func (c *Client) newLock(entry *queueEntry, done func()) *Lock {
 	l.fenced = true
 	l.submit = func(ctx context.Context, cmd command) (Result, error) {
 		r, err := fenced.submit(ctx, cmd)
-		if e, ok := err.(*Error); ok && e.Code == codeLockLost && !checksLock(cmd.pb.GetTxn()) {
+		if e, ok := err.(*Error); ok && e.Code == codeLockLost && !checksLock(cmd.Proto.GetTxn()) {
 			l.cancel(keyDeleted())
 		}
 		return r, err
@@ -174,7 +174,7 @@ func (l *Lock) Context() context.Context { return l.ctx }
 // ValidUntil returns the time at which [Lock.Context] will be cancelled, unless the lock is renewed
 // first.
 func (l *Lock) ValidUntil() time.Time {
-	deadline, now := l.entry.lifetime.validUntil(), time.Now()
+	deadline, now := l.entry.lifetime.ValidUntil(), time.Now()
 	if byWallClock := deadline.Sub(now.Round(0)); byWallClock < deadline.Sub(now) { // the machine has slept
 		deadline = now.Add(byWallClock)
 	}

@@ -57,9 +57,9 @@ func (c *Client) borrowLockClient(ttl time.Duration) (owner *Client, done func()
 
 func (c *Client) openLockClient(ttl time.Duration) *Client {
 	config := c.config
-	config.forLocks, config.ttl = true, ttl
-	config.journal, config.ordered, config.eager, config.maxUnresolved = "", false, false, 0
-	config.name = config.lockClientName()
+	config.forLocks, config.TTL = true, ttl
+	config.Journal, config.Ordered, config.Eager, config.MaxUnresolved = "", false, false, 0
+	config.Name = config.lockClientName()
 	owner := newClient(c.ctx, config)
 	// Copy all known addresses, because the configured nodes may have been replaced. The locks must
 	// be in the same cluster as the data that they guard.
@@ -73,7 +73,7 @@ func (c *Client) openLockClient(ttl time.Duration) *Client {
 }
 
 func (c *Client) closeIfUnused(lc *lockClient) {
-	pool, ttl := &c.locks, lc.config.ttl
+	pool, ttl := &c.locks, lc.config.TTL
 	pool.mu.Lock()
 	unused := lc.users == 0 && pool.byTTL[ttl] == lc
 	if unused {
@@ -97,10 +97,10 @@ func (c *Client) closeLockClients(ctx context.Context) {
 	for _, lc := range open {
 		lc.idle.Stop()
 		closing.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, lc.config.ttl) // after one TTL the locks expire anyway
+			ctx, cancel := context.WithTimeout(ctx, lc.config.TTL) // after one TTL the locks expire anyway
 			defer cancel()
 			if err := lc.Close(ctx); err != nil {
-				c.config.log.Warn("failed to confirm the release of locks; they expire after their TTL", "ttl", lc.config.ttl, "err", err)
+				c.config.Log.Warn("failed to confirm the release of locks; they expire after their TTL", "ttl", lc.config.TTL, "err", err)
 			}
 		})
 	}

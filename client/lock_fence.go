@@ -26,16 +26,16 @@ func OpCheckLock(lockKey string) Op {
 func (c Commands) Fenced(lockKey string) Commands {
 	check := []*kvoncev1.Op{{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: []byte(lockKey)}}}}
 	return Commands{checkLabel: c.checkLabel, fenced: true, submit: func(ctx context.Context, cmd command) (Result, error) {
-		txn := convert.Txn(cmd.pb)
+		txn := convert.Txn(cmd.Proto)
 		switch {
 		case lockKey == "":
-			return Result{}, c.reject(ctx, cmd.op, invalidField(cmd.op, "the lock key is empty"))
+			return Result{}, c.reject(ctx, cmd.Op, invalidField(cmd.Op, "the lock key is empty"))
 		case txn == nil:
-			invalid := invalidField(cmd.op, "only key-value writes can be fenced by a lock; use the client instead")
-			return Result{}, c.reject(ctx, cmd.op, invalid)
+			invalid := invalidField(cmd.Op, "only key-value writes can be fenced by a lock; use the client instead")
+			return Result{}, c.reject(ctx, cmd.Op, invalid)
 		}
-		cmd.fences++
-		cmd.pb = &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{
+		cmd.Fences++
+		cmd.Proto = &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{
 			Compares: txn.Compares, ThenOps: slices.Concat(check, txn.ThenOps), ElseOps: slices.Concat(check, txn.ElseOps)}}}
 		return c.submit(ctx, cmd)
 	}}

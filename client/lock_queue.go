@@ -47,7 +47,7 @@ func (c *Client) joinQueue(ctx context.Context, name string, o lockOptions) (*qu
 			return entry, nil
 		case err.Code == convert.Code(kvoncev1.Code_LOCKS_SUSPENDED) && !o.noWait:
 			remaining := time.Duration(err.Limit) * time.Millisecond
-			c.config.log.Info("waiting for a lock: locks are suspended after a restore or recovery", "remaining", remaining)
+			c.config.Log.Info("waiting for a lock: locks are suspended after a restore or recovery", "remaining", remaining)
 			if c.sleep(ctx, max(remaining, c.config.timing.check)); ctx.Err() != nil {
 				err.Cause = grace.ContextError(ctx)
 				return nil, err
@@ -61,7 +61,7 @@ func (c *Client) joinQueue(ctx context.Context, name string, o lockOptions) (*qu
 func (c *Client) joinOnce(ctx context.Context, name string, o lockOptions) (*queueEntry, *Error) {
 	join := &kvoncev1.Op{Kind: &kvoncev1.Op_JoinLock{JoinLock: &kvoncev1.JoinLock{Name: []byte(name), Value: o.value, NoWait: o.noWait}}}
 	txn := &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{join}}
-	x := newCommand(kindWrite, command{op: "lock", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: txn}}})
+	x := newCommand(kindWrite, command{Op: "lock", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: txn}}})
 	r, err := c.request(ctx, x)
 	if err == nil {
 		return c.newQueueEntry(name, r), nil
@@ -90,7 +90,7 @@ func (c *Client) newQueueEntry(name string, joined Result) *queueEntry {
 // that the attempt may have created. If the key cannot be determined, it remains until the
 // registration ends.
 func (c *Client) undoJoin(name string, join *UnknownError) {
-	ctx, cancel := context.WithTimeout(c.ctx, c.config.ttl)
+	ctx, cancel := context.WithTimeout(c.ctx, c.config.TTL)
 	defer cancel()
 	r, err := join.Cancel(ctx)
 	switch {
@@ -99,14 +99,14 @@ func (c *Client) undoJoin(name string, join *UnknownError) {
 	case OutcomeOf(err) != NotApplied:
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.lifetimeLocked(join.call.identity).end("the registration was abandoned to clean up after a failed lock request", nil)
+		c.lifetimeLocked(join.call.identity).End("the registration was abandoned to clean up after a failed lock request", nil)
 	}
 }
 
 // remove deletes the entry's key. The delete is never sent to a restored cluster, which has no such
 // entry.
 func (e *queueEntry) remove(ctx context.Context) (existed bool, err error) {
-	x := newCommand(kindWrite, command{op: "unlock", pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(e.key, nil)}}})
+	x := newCommand(kindWrite, command{Op: "unlock", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(e.key, nil)}}})
 	x.cluster = e.lifetime.incarnation
 	r, err := e.owner.request(ctx, x)
 	return firstOp(r).Deleted > 0, err
@@ -116,10 +116,10 @@ func (e *queueEntry) remove(ctx context.Context) (existed bool, err error) {
 // would block the lock forever, so leave abandons the whole registration. All other locks that
 // share the registration are then lost too.
 func (e *queueEntry) leave() {
-	ctx, cancel := context.WithTimeout(e.owner.ctx, e.owner.config.ttl)
+	ctx, cancel := context.WithTimeout(e.owner.ctx, e.owner.config.TTL)
 	defer cancel()
 	if _, err := e.remove(ctx); err != nil {
-		e.lifetime.end("the registration was abandoned because another lock could not be released: "+err.Error(), nil)
+		e.lifetime.End("the registration was abandoned because another lock could not be released: "+err.Error(), nil)
 	}
 }
 

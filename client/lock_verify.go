@@ -39,11 +39,11 @@ func (v *verification) set(deadline time.Time, failure error) {
 	v.deadline, v.failure = deadline, failure
 }
 
-func (l *Lock) ttl() time.Duration { return l.entry.owner.config.ttl }
+func (l *Lock) ttl() time.Duration { return l.entry.owner.config.TTL }
 
 // check cancels the lock's context if its registration or its verification has lapsed.
 func (l *Lock) check() {
-	l.entry.lifetime.check()
+	l.entry.lifetime.Check()
 	if deadline, failure := l.verified.state(); !time.Now().Before(deadline) {
 		l.cancel(&Error{Code: codeLockLost, Outcome: NotApplied, Cause: failure,
 			Message: fmt.Sprintf("the lock was given up because its key could not be read for %v", l.ttl())})
@@ -88,7 +88,7 @@ func (l *Lock) verify() time.Duration {
 		return l.ttl()/verificationsPerTTL - time.Since(sent)
 	case ctx.Err() == nil && !errors.Is(err, ErrClosed):
 		if earlier == nil {
-			owner.config.log.Warn("cannot verify a lock; retrying until it must be given up",
+			owner.config.Log.Warn("cannot verify a lock; retrying until it must be given up",
 				"remaining", time.Until(deadline), "err", err)
 		}
 		l.verified.set(deadline, err)
@@ -103,7 +103,7 @@ func (l *Lock) watchKey() {
 	for held := true; held; held = l.pause(authRetryDelay) {
 		for batch, err := range owner.Watch(l.ctx, l.entry.key, WatchWithListing(), watchForHolder) {
 			if err != nil {
-				owner.config.log.Debug("the watch of a lock ended", "err", err)
+				owner.config.Log.Debug("the watch of a lock ended", "err", err)
 			} else if (batch.Reset && len(batch.Events) == 0) || slices.ContainsFunc(batch.Events, l.entry.endedBy) {
 				l.cancel(keyDeleted())
 				return

@@ -60,7 +60,7 @@ func isDenied(err error) bool { return hasCodeOf(err, ErrUnauthenticated, ErrNot
 // awaitAccess keeps a denied waiter's place for one TTL, in which its token or permission may come
 // back. It returns nil once it has read the queue again.
 func (e *queueEntry) awaitAccess(ctx context.Context, err error) error {
-	for limit := time.Now().Add(e.owner.config.ttl); isDenied(err) && time.Now().Before(limit); {
+	for limit := time.Now().Add(e.owner.config.TTL); isDenied(err) && time.Now().Before(limit); {
 		e.owner.sleep(ctx, authRetryDelay)
 		err = e.readPredecessors(ctx)
 	}
@@ -73,7 +73,7 @@ func (e *queueEntry) awaitAccess(ctx context.Context, err error) error {
 func (e *queueEntry) watchPredecessors(ctx context.Context) error {
 	start := e.ahead[0]
 	changes := e.owner.Watch(ctx, start, WatchUntil(e.key+"\x00"), WatchAfter(e.revision),
-		WatchCluster(hex.EncodeToString(e.lifetime.incarnation)), WatchHeartbeat(e.owner.config.ttl/4))
+		WatchCluster(hex.EncodeToString(e.lifetime.incarnation)), WatchHeartbeat(e.owner.config.TTL/4))
 	for batch, err := range changes {
 		if err != nil {
 			return err

@@ -81,20 +81,20 @@ func (e *MessageError) Unwrap() error { return e.err }
 
 // inboxResponse is the response to an inbox call.
 type inboxResponse struct {
-	response *kvoncev1.Response
-	node     string
-	// sent is when the call's first attempt was sent.
-	sent time.Time
-	// lost, if not nil, is a request that may have applied the call, but whose response was lost.
-	lost *call
+	Response *kvoncev1.Response
+	Node     string
+	// Sent is when the call's first attempt was sent.
+	Sent time.Time
+	// Lost, if not nil, is a request that may have applied the call, but whose response was lost.
+	Lost *call
 }
 
-func (r *inboxResponse) result() *kvoncev1.InboxResult { return r.response.GetCommand().GetInbox() }
+func (r *inboxResponse) result() *kvoncev1.InboxResult { return r.Response.GetCommand().GetInbox() }
 
 // leaseRemaining returns the cluster time that was left on the lease when the response was
 // generated.
 func (r *inboxResponse) leaseRemaining() time.Duration {
-	return time.Duration(r.result().GetUntilMs()-min(r.result().GetUntilMs(), r.response.GetClusterTimeMs())) * time.Millisecond
+	return time.Duration(r.result().GetUntilMs()-min(r.result().GetUntilMs(), r.Response.GetClusterTimeMs())) * time.Millisecond
 }
 
 // failure converts the response's message status into an error, or returns nil on success.
@@ -105,7 +105,7 @@ func (r *inboxResponse) failure(op string, m *Message) error {
 		return r.checkSuccess(op)
 	}
 	e := &MessageError{Key: m.Key, Fence: i.GetFence(), Attempts: i.GetAttempts(), err: &Error{Op: op, Code: statusCode(i.GetStatus()),
-		Outcome: convert.Outcome(standing.Outcome), Message: standing.Message, Meta: convert.Meta(r.node, r.response)}}
+		Outcome: convert.Outcome(standing.Outcome), Message: standing.Message, Meta: convert.Meta(r.Node, r.Response)}}
 	e.sameSequence = i.GetSameSequence()
 	if i.GetStopped() {
 		e.err.Message = kvoncev1.StoppedMessage
@@ -119,12 +119,12 @@ func (r *inboxResponse) failure(op string, m *Message) error {
 	case kvoncev1.InboxResult_NOT_EXTENDED:
 		e.Until = now.Add(r.leaseRemaining())
 	case kvoncev1.InboxResult_FENCED:
-		if r.lost != nil { // An earlier request may have completed the message, and its record may have expired since then.
+		if r.Lost != nil { // An earlier request may have completed the message, and its record may have expired since then.
 			e.err.Outcome = Unknown
 		}
 	}
 	if since := i.GetSinceMs(); since > 0 {
-		e.Since = now.Add(-time.Duration(r.response.GetClusterTimeMs()-min(since, r.response.GetClusterTimeMs())) * time.Millisecond)
+		e.Since = now.Add(-time.Duration(r.Response.GetClusterTimeMs()-min(since, r.Response.GetClusterTimeMs())) * time.Millisecond)
 	}
 	return e
 }
@@ -145,7 +145,7 @@ func (r *inboxResponse) checkSuccess(op string) error {
 	if ok {
 		return nil
 	}
-	return &Error{Op: op, Code: CodeUnknownStatus, Outcome: Unknown, Meta: convert.Meta(r.node, r.response),
+	return &Error{Op: op, Code: CodeUnknownStatus, Outcome: Unknown, Meta: convert.Meta(r.Node, r.Response),
 		Message: fmt.Sprintf("unexpected inbox status %v; upgrade the client", status)}
 }
 
@@ -166,7 +166,7 @@ func (r *inboxResponse) receipt() Receipt {
 	i := r.result()
 	return Receipt{Duplicate: i.GetStatus() != kvoncev1.InboxResult_PROCESSED, Result: i.GetResult(),
 		ResultGone: i.GetStatus() == kvoncev1.InboxResult_DUPLICATE_RESULT_GONE,
-		Txn:        convert.Result(r.node, r.response), Attempts: i.GetAttempts()}
+		Txn:        convert.Result(r.Node, r.Response), Attempts: i.GetAttempts()}
 }
 
 // wantsPayload reports whether a new dead letter lacks the message's body.

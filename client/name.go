@@ -21,7 +21,7 @@ func (c *config) defaultName() string {
 	host, _ := os.Hostname()
 	_, program := filepath.Split(path)
 	name := namePart(program) + "@" + namePart(host)
-	if c.journal != "" {
+	if c.Journal != "" {
 		return name
 	}
 	return name + ":" + strconv.Itoa(os.Getpid())
@@ -34,13 +34,13 @@ func namePart(s string) string {
 
 // lockClientName returns the name of the internal client that holds a client's locks.
 func (c *config) lockClientName() string {
-	switch marked := c.name + " (locks)"; {
-	case !c.nameSet:
+	switch marked := c.Name + " (locks)"; {
+	case !c.NameSet:
 		return c.defaultName() + "(locks)" // A space would shift the columns of "kvclient clients".
-	case c.name == "":
+	case c.Name == "":
 		return "locks"
 	case len(marked) <= maxNameBytes:
 		return marked
 	}
-	return c.name
+	return c.Name
 }

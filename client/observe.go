@@ -19,7 +19,7 @@ func (c *Consumer) reportDecision(op string, m *Message, resp *inboxResponse, er
 	case kvoncev1.InboxResult_CONFLICT, kvoncev1.InboxResult_UNCERTAIN, kvoncev1.InboxResult_DEAD:
 		level = slog.LevelWarn
 	}
-	log := c.client.config.log
+	log := c.client.config.Log
 	logged := log.Enabled(context.Background(), level)
 	if !logged && c.observe == nil {
 		return

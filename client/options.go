@@ -47,21 +47,21 @@ var DefaultEndpoints = []string{"127.0.0.1:4101", "127.0.0.1:4102", "127.0.0.1:4
 type Option func(*config)
 
 type config struct {
-	endpoints     []string
-	name          string
-	nameSet       bool
-	ttl           time.Duration
-	ordered       bool
-	pinned        bool
-	eager         bool
-	failWhenFull  bool
-	maxUnresolved int
-	journal       string
-	tls           *tls.Config
-	token         func() (string, error)
-	dial          []grpc.DialOption
-	log           *slog.Logger
-	tracer        trace.Tracer // nil disables tracing
+	Endpoints     []string
+	Name          string
+	NameSet       bool
+	TTL           time.Duration
+	Ordered       bool
+	Pinned        bool
+	Eager         bool
+	FailWhenFull  bool
+	MaxUnresolved int
+	Journal       string
+	TLS           *tls.Config
+	Token         func() (string, error)
+	DialOptions   []grpc.DialOption
+	Log           *slog.Logger
+	Tracer        trace.Tracer // nil disables tracing
 	timing        timing
 	forLocks      bool // an internal client that holds locks; see lockClients
 }
@@ -103,7 +103,7 @@ func defaultTiming() timing {
 // default is [DefaultEndpoints]. One reachable node is enough: it redirects the client to the
 // leader, or forwards its requests if the client cannot reach the leader.
 func WithEndpoints(endpoints ...string) Option {
-	return func(c *config) { c.endpoints = endpoints }
+	return func(c *config) { c.Endpoints = endpoints }
 }
 
 // WithPinnedEndpoints is like [WithEndpoints], but reads, writes and watches never follow a redirect
@@ -111,22 +111,22 @@ func WithEndpoints(endpoints ...string) Option {
 // the requests. Membership changes and leadership transfers still try the leader's advertised address
 // first.
 func WithPinnedEndpoints(endpoints ...string) Option {
-	return func(c *config) { c.endpoints, c.pinned = endpoints, true }
+	return func(c *config) { c.Endpoints, c.Pinned = endpoints, true }
 }
 
 // WithName sets the name that operators see next to the client ID: at most 256 bytes of UTF-8.
 // The default is program@host:pid, or program@host with [WithJournal]. Pass "" for no name.
-func WithName(name string) Option { return func(c *config) { c.name, c.nameSet = name, true } }
+func WithName(name string) Option { return func(c *config) { c.Name, c.NameSet = name, true } }
 
 // WithTTL sets how much cluster time may pass without a request or automatic keepalive before the
 // client expires. With default cluster settings, the range is 5 s to 24 h and the default is 5 min.
-func WithTTL(d time.Duration) Option { return func(c *config) { c.ttl = d } }
+func WithTTL(d time.Duration) Option { return func(c *config) { c.TTL = d } }
 
 // WithOrdered makes the cluster apply the client's writes in the order they were first sent.
-func WithOrdered() Option { return func(c *config) { c.ordered = true } }
+func WithOrdered() Option { return func(c *config) { c.Ordered = true } }
 
 // WithEagerRegistration registers the client in [Open] instead of on the first write.
-func WithEagerRegistration() Option { return func(c *config) { c.eager = true } }
+func WithEagerRegistration() Option { return func(c *config) { c.Eager = true } }
 
 // WithoutWaitingForRoom makes writes fail immediately with [ErrClientsFull] when the client
 // registry is full. Error.RetryAfter is then the time until a registered client may expire. By
@@ -134,22 +134,22 @@ func WithEagerRegistration() Option { return func(c *config) { c.eager = true } 
 //
 // Unless the client has a journal, operators' commands such as [Commands.SetSettings] do not fail.
 // They are sent at most once instead, like those of [Client.Unregistered].
-func WithoutWaitingForRoom() Option { return func(c *config) { c.failWhenFull = true } }
+func WithoutWaitingForRoom() Option { return func(c *config) { c.FailWhenFull = true } }
 
 // WithMaxUnresolved limits the number of unresolved writes whose callers have stopped waiting. At
 // the limit, new writes block. With the default of 0, only the cluster's request window applies.
-func WithMaxUnresolved(n int) Option { return func(c *config) { c.maxUnresolved = n } }
+func WithMaxUnresolved(n int) Option { return func(c *config) { c.MaxUnresolved = n } }
 
 // WithJournal persists the client's identity, including its secret, and its unresolved writes in a
 // file, which is created if necessary. Use [Client.Labeled] to repeat calls safely after a restart.
 // Never copy or restore the file; see Journals in the package documentation. Changes to [WithName]
 // and [WithTTL] take effect at the next registration.
-func WithJournal(path string) Option { return func(c *config) { c.journal = path } }
+func WithJournal(path string) Option { return func(c *config) { c.Journal = path } }
 
 // WithTLS enables TLS; the default is plain text. RootCAs must contain the cluster's certificate
 // authority, and each node's certificate must be valid for the host in its address.
 func WithTLS(tlsConfig *tls.Config) Option {
-	return func(c *config) { c.tls = tlsConfig }
+	return func(c *config) { c.TLS = tlsConfig }
 }
 
 // WithDialOptions adds gRPC options, such as a dialer, to every connection. Transport credentials
@@ -158,29 +158,29 @@ func WithTLS(tlsConfig *tls.Config) Option {
 // rejected certificate. It also cannot notice a proxy that forbids pings on idle connections; behind
 // one, add [grpc.WithKeepaliveParams] without PermitWithoutStream.
 func WithDialOptions(o ...grpc.DialOption) Option {
-	return func(c *config) { c.dial = append(c.dial, o...) }
+	return func(c *config) { c.DialOptions = append(c.DialOptions, o...) }
 }
 
 // WithLogger sets the logger; the default is [slog.Default]. Stored keys, values and secrets are
 // never logged. A [Consumer] logs message keys.
-func WithLogger(l *slog.Logger) Option { return func(c *config) { c.log = l } }
+func WithLogger(l *slog.Logger) Option { return func(c *config) { c.Log = l } }
 
 // withTiming replaces the client's internal timeouts, for tests.
 func withTiming(t timing) Option { return func(c *config) { c.timing = t } }
 
 func configOf(options []Option) (config, error) {
-	c := config{endpoints: DefaultEndpoints, timing: defaultTiming()}
+	c := config{Endpoints: DefaultEndpoints, timing: defaultTiming()}
 	for _, o := range options {
 		o(&c)
 	}
-	if !c.nameSet {
-		c.name = c.defaultName()
+	if !c.NameSet {
+		c.Name = c.defaultName()
 	}
-	if c.log == nil {
-		c.log = slog.Default()
+	if c.Log == nil {
+		c.Log = slog.Default()
 	}
 	var err error
-	if c.endpoints, err = typed.Endpoints(c.endpoints...); err != nil {
+	if c.Endpoints, err = typed.Endpoints(c.Endpoints...); err != nil {
 		return c, fmt.Errorf("client: endpoint %w", err)
 	}
 	return c, c.check()
@@ -188,14 +188,14 @@ func configOf(options []Option) (config, error) {
 
 func (c *config) check() error {
 	switch {
-	case len(c.endpoints) == 0:
+	case len(c.Endpoints) == 0:
 		return errors.New("client: at least one endpoint is required")
-	case len(c.name) > maxNameBytes || !utf8.ValidString(c.name):
+	case len(c.Name) > maxNameBytes || !utf8.ValidString(c.Name):
 		return fmt.Errorf("client: the name must be valid UTF-8 of at most %d bytes", maxNameBytes)
-	case c.ttl < 0 || (c.ttl > 0 && c.ttl < time.Millisecond):
-		return fmt.Errorf("client: invalid TTL %v: must be 0 or at least 1ms", c.ttl)
-	case c.maxUnresolved < 0:
-		return fmt.Errorf("client: invalid WithMaxUnresolved value %d: must not be negative", c.maxUnresolved)
+	case c.TTL < 0 || (c.TTL > 0 && c.TTL < time.Millisecond):
+		return fmt.Errorf("client: invalid TTL %v: must be 0 or at least 1ms", c.TTL)
+	case c.MaxUnresolved < 0:
+		return fmt.Errorf("client: invalid WithMaxUnresolved value %d: must not be negative", c.MaxUnresolved)
 	}
 	return c.checkToken()
 }

@@ -33,7 +33,7 @@ func (c Commands) Refresh(ctx context.Context, key string, ttl time.Duration) (M
 	if key == "" {
 		return Meta{}, c.reject(ctx, "refresh", keyEmpty("refresh"))
 	}
-	r, err := c.Txn().Then(OpRefresh(key, ttl)).submit(ctx, command{op: "refresh", refreshes: true})
+	r, err := c.Txn().Then(OpRefresh(key, ttl)).submit(ctx, command{Op: "refresh", Refreshes: true})
 	return r.Meta, err
 }
 

@@ -34,7 +34,7 @@ func (c *Client) ExpireClients(ctx context.Context, ids ...uint64) (out ExpireCl
 	for batch := range slices.Chunk(ids, expiryBatch) {
 		pb := &kvoncev1.Command{Kind: &kvoncev1.Command_ExpireClients{ExpireClients: &kvoncev1.ExpireClients{Ids: batch}}}
 		for more := true; more; {
-			r, err := c.remedy(ctx, command{op: "expire clients", pb: pb})
+			r, err := c.remedy(ctx, command{Op: "expire clients", Proto: pb})
 			if err != nil {
 				return out, err
 			}
@@ -64,7 +64,7 @@ type ResetClockMarkResult struct {
 // ResetClockMark requires the administer permission. It is idempotent.
 func (c *Client) ResetClockMark(ctx context.Context) (ResetClockMarkResult, error) {
 	pb := &kvoncev1.Command{Kind: &kvoncev1.Command_ResetClockMark{ResetClockMark: &kvoncev1.ResetClockMark{}}}
-	r, err := c.remedy(ctx, command{op: "reset clock mark", pb: pb})
+	r, err := c.remedy(ctx, command{Op: "reset clock mark", Proto: pb})
 	if err != nil {
 		return ResetClockMarkResult{}, err
 	}
@@ -92,6 +92,6 @@ func (c *Client) remedy(ctx context.Context, cmd command) (Result, error) {
 // bypassesFullRegistry reports whether a write that failed with err is sent again without a
 // registration. See [WithoutWaitingForRoom].
 func (c *Client) bypassesFullRegistry(cmd command, err error) bool {
-	return err != nil && c.config.failWhenFull && c.journal == nil && cmd.pb.Privileged() &&
+	return err != nil && c.config.FailWhenFull && c.journal == nil && cmd.Proto.Privileged() &&
 		errors.Is(err, ErrClientsFull) && OutcomeOf(err) == NotApplied
 }

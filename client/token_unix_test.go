@@ -16,7 +16,7 @@ func requireToken(t *testing.T, want string, option Option) {
 	var c config
 	option(&c)
 	require.NoError(t, c.checkToken())
-	token, err := c.token()
+	token, err := c.Token()
 	require.NoError(t, err)
 	require.Equal(t, want, token)
 }

@@ -63,15 +63,15 @@ func (t *Txn) append(list []*kvoncev1.Op, ops []Op) []*kvoncev1.Op {
 // Commit runs the transaction. A failed comparison is not an error: Succeeded in the result reports
 // which branch ran. If any operation fails, the whole transaction has no effect.
 func (t *Txn) Commit(ctx context.Context) (TxnResult, error) {
-	return t.submit(ctx, command{op: "txn"})
+	return t.submit(ctx, command{Op: "txn"})
 }
 
 // submit runs the transaction as a command.
 func (t *Txn) submit(ctx context.Context, c command) (Result, error) {
 	if t.invalid != nil {
-		return Result{}, t.commands.reject(ctx, c.op, invalidField(c.op, t.invalid.Error()))
+		return Result{}, t.commands.reject(ctx, c.Op, invalidField(c.Op, t.invalid.Error()))
 	}
-	c.pb = &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &t.txn}}
+	c.Proto = &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &t.txn}}
 	return t.commands.submit(ctx, c)
 }
 

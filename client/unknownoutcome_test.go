@@ -188,7 +188,7 @@ func TestResponseCacheIsBounded(t *testing.T) {
 	var k responseCache
 	calls := make([]*call, MaxKeptAnswers+5)
 	for i := range calls {
-		calls[i] = newCommand(kindWrite, command{op: "put", pb: &kvoncev1.Command{}})
+		calls[i] = newCommand(kindWrite, command{Op: "put", Proto: &kvoncev1.Command{}})
 		calls[i].response = &kvoncev1.Response{Code: kvoncev1.Code_OK, Index: uint64(i)}
 		k.add(calls[i])
 	}
@@ -199,7 +199,7 @@ func TestResponseCacheIsBounded(t *testing.T) {
 	require.EqualValues(t, 4, calls[4].err.Meta.Index)
 	require.NotNil(t, calls[5].response)
 
-	large := newCommand(kindWrite, command{op: "put", pb: &kvoncev1.Command{}})
+	large := newCommand(kindWrite, command{Op: "put", Proto: &kvoncev1.Command{}})
 	large.response = &kvoncev1.Response{Message: string(make([]byte, MaxKeptBytes))}
 	k.add(large)
 	require.Empty(t, k.calls)

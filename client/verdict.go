@@ -30,5 +30,5 @@ func (x Inbox) verdict(op string, m *kvoncev1.InboxCall) (command, error) {
 			return command{}, invalidField(op, "this call cannot be conditional on a version")
 		}
 	}
-	return command{op: op, pb: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}}, nil
+	return command{Op: op, Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}}, nil
 }

@@ -79,7 +79,7 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 		return slices.DeleteFunc(addrs, func(addr string) bool { return slices.Contains(tried, addr) })
 	}
 	nodes := &search[watchAttempt]{
-		untried: untried(w.c.watches.candidates(w.forHolder)), parallel: w.parallelAttempts(), stagger: w.c.config.timing.stagger,
+		untried: untried(w.c.watches.candidates(w.ForHolder)), parallel: w.parallelAttempts(), stagger: w.c.config.timing.stagger,
 		try: func(attempt context.Context, addr string) (watchAttempt, error) {
 			a, err := w.c.openWatch(ctx, attempt, addr, request)
 			if w.c.watches.needsNewCertificate(err) { // The denial is final only on a new connection.
@@ -114,7 +114,7 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 				nodes.untried = distinct([]string{a.leader}, nodes.untried)
 			}
 		case !w.interrupted(ctx):
-			if r.record(err); r.final != nil || r.successor != "" || (w.forHolder && errors.Is(err, errWatchSilent)) {
+			if r.record(err); r.final != nil || r.successor != "" || (w.ForHolder && errors.Is(err, errWatchSilent)) {
 				return follower
 			}
 		}
@@ -155,7 +155,7 @@ func (r *watchRound) reason(earlier error) error {
 // finalError returns the error that ends a watch when no node accepts the watch.
 func (w *watcher) finalError(err error) error {
 	if rejection, ok := errors.AsType[*Error](err); ok {
-		rejection.Op = w.op
+		rejection.Op = w.Op
 		return rejection
 	}
 	switch code := status.Code(err); {

@@ -78,8 +78,8 @@ func (c *Client) newWatcher(key string, options []WatchOption) (*watcher, error)
 	if problem := o.problem(key); problem != "" {
 		return nil, invalidField("watch", problem)
 	}
-	w := &watcher{c: c, op: "watch", start: key, end: o.rangeEnd(key), heartbeat: o.heartbeat,
-		resets: o.resets(), progress: o.progress, forHolder: o.forHolder}
+	w := &watcher{c: c, Op: "watch", Start: key, End: o.rangeEnd(key), Heartbeat: o.heartbeat,
+		Resets: o.resets(), Progress: o.progress, ForHolder: o.forHolder}
 	if cluster, _ := hex.DecodeString(o.cluster); len(cluster) > 0 {
 		w.cluster = string(cluster)
 	}

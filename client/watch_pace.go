@@ -22,10 +22,10 @@ const (
 // waitToSearch sleeps before a watch's next search for a node, which may repeat a failed one.
 func (w *watcher) waitToSearch(ctx context.Context, repeated bool) {
 	switch w.failures++; {
-	case w.forHolder && (w.lostNode || repeated):
+	case w.ForHolder && (w.lostNode || repeated):
 		// After a failover, the renewals of all clients go first. Listing one key then costs less than
 		// catching up.
-		ttl := min(w.c.config.ttl, DefaultLockTTL)
+		ttl := min(w.c.config.TTL, DefaultLockTTL)
 		w.c.sleep(ctx, ttl/2+rand.N(ttl))
 		w.mode, w.revision, w.lacking = kvoncev1.WatchRequest_LIST_AND_FOLLOW, 0, nil
 	case w.failures > immediateAttempts:
@@ -36,7 +36,7 @@ func (w *watcher) waitToSearch(ctx context.Context, repeated bool) {
 // parallelAttempts returns how many nodes a search may try at a time. The watch of a held lock waits
 // for the node that serves its renewals, because further handshakes would delay those of other clients.
 func (w *watcher) parallelAttempts() int {
-	if w.forHolder {
+	if w.ForHolder {
 		return 1
 	}
 	return maxParallel
@@ -45,7 +45,7 @@ func (w *watcher) parallelAttempts() int {
 // searchInTurn searches for a node once a slot is free.
 func (w *watcher) searchInTurn(ctx context.Context, r *watchRound) *watchStream {
 	slots := w.c.watches.searches
-	if w.forHolder {
+	if w.ForHolder {
 		slots = w.c.watches.holderSearches
 	}
 	select {

@@ -42,9 +42,9 @@ func TestLocksAreRenewedBeforeTheirWatchesRestart(t *testing.T) {
 		link.cut()
 		time.Sleep(2 * time.Second)
 		lifetime := locks[0].entry.lifetime
-		before := lifetime.validUntil()
+		before := lifetime.ValidUntil()
 		link.heal()
-		require.Eventually(t, func() bool { return lifetime.validUntil().After(before) }, time.Minute, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return lifetime.ValidUntil().After(before) }, time.Minute, 10*time.Millisecond)
 		require.Zero(t, streams.Load())
 
 		require.Eventually(t, allWatched, time.Minute, time.Second)

@@ -69,7 +69,7 @@ func (p *watchPool) failed(conn *pooledConn, err error) {
 // needsNewCertificate reports whether another certificate may end a denial. Only a new connection
 // reads it again.
 func (p *watchPool) needsNewCertificate(err error) bool {
-	tls := p.c.config.tls
+	tls := p.c.config.TLS
 	return errors.Is(err, ErrUnauthenticated) && tls != nil && tls.GetClientCertificate != nil
 }
 

@@ -23,13 +23,13 @@ var errWatchDone = errors.New("the watch is done")
 // window.
 type watcher struct {
 	c                *Client
-	op               string
-	start, end       string
-	heartbeat        time.Duration
-	resets, progress bool
-	keysOnly         bool
-	// forHolder reports that the watch only hastens what the reads of a lock holder would show.
-	forHolder bool
+	Op               string
+	Start, End       string
+	Heartbeat        time.Duration
+	Resets, Progress bool
+	KeysOnly         bool
+	// ForHolder reports that the watch only hastens what the reads of a lock holder would show.
+	ForHolder bool
 	// lostNode reports that the last stream ended for a reason other than its credentials.
 	lostNode bool
 
@@ -49,7 +49,7 @@ type watcher struct {
 	started bool
 	// listed reports that part of a listing was yielded. A list-only watch cannot restart after
 	// that, unless relists is set.
-	listed, relists bool
+	listed, Relists bool
 	// failures counts the attempts since the watch last made progress. silences counts how many of
 	// those attempts timed out.
 	failures, silences int
@@ -86,7 +86,7 @@ func (w *watcher) run(ctx context.Context, yield func(WatchBatch) bool) error {
 // leave records why a stream ended. The error is never final, because the next attempt uses the
 // current token and determines whether the watch can continue.
 func (w *watcher) leave(s *watchStream, err error) {
-	w.c.config.log.Debug("watch interrupted; resuming", "endpoint", s.conn.addr, "err", err)
+	w.c.config.Log.Debug("watch interrupted; resuming", "endpoint", s.conn.addr, "err", err)
 	w.lostNode = !isDenied(err)
 	if errors.Is(err, errWatchSilent) {
 		w.silences++
@@ -116,7 +116,7 @@ func (w *watcher) consume(ctx context.Context, s *watchStream, yield func(WatchB
 		}
 	} else {
 		w.mode, w.revision = kvoncev1.WatchRequest_AFTER_REVISION, s.revision
-		if first && w.progress && !emit(WatchBatch{Revision: w.revision}) {
+		if first && w.Progress && !emit(WatchBatch{Revision: w.revision}) {
 			return errWatchDone
 		}
 	}
@@ -152,7 +152,7 @@ func (w *watcher) list(ctx context.Context, s *watchStream, yield func(WatchBatc
 
 // canStartAgain reports whether the watch can continue on a new stream.
 func (w *watcher) canStartAgain() bool {
-	return w.mode != kvoncev1.WatchRequest_LIST_ONLY || !w.listed || w.relists
+	return w.mode != kvoncev1.WatchRequest_LIST_ONLY || !w.listed || w.Relists
 }
 
 // leavesQuickly reports whether a listing that began at the given time should leave a node that fails
@@ -189,7 +189,7 @@ func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(WatchBa
 			w.revision, w.lacking = f.revision, nil
 		}
 		w.failures, w.silences = 0, 0
-		if (len(events) > 0 || w.progress) && !yield(WatchBatch{Events: events, Revision: w.revision}) {
+		if (len(events) > 0 || w.Progress) && !yield(WatchBatch{Events: events, Revision: w.revision}) {
 			return errWatchDone
 		}
 		events = nil
@@ -199,7 +199,7 @@ func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(WatchBa
 // receive returns the next frame. Its timeout grows after each timeout, so that a large frame
 // eventually gets through a slow link.
 func (w *watcher) receive(ctx context.Context, s *watchStream) (*watchFrame, error) {
-	f, err := s.receive(w.heartbeat + w.c.config.timing.silence<<min(w.silences, maxSilenceDoublings))
+	f, err := s.receive(w.Heartbeat + w.c.config.timing.silence<<min(w.silences, maxSilenceDoublings))
 	// A frame that was already buffered can arrive after the watch was interrupted.
 	if err == nil && w.interrupted(ctx) {
 		return nil, context.Canceled
@@ -213,18 +213,18 @@ func (w *watcher) reset(reason string) error {
 	if w.mode != kvoncev1.WatchRequest_AFTER_REVISION {
 		return nil // there is no position to lose
 	}
-	if !w.resets {
+	if !w.Resets {
 		return w.fail(convert.Code(kvoncev1.Code_HISTORY_GONE), reason+"; list the keys again")
 	}
-	w.c.config.log.Debug("watch reset", "reason", reason)
+	w.c.config.Log.Debug("watch reset", "reason", reason)
 	w.mode, w.revision = kvoncev1.WatchRequest_LIST_AND_FOLLOW, 0
 	return nil
 }
 
 func (w *watcher) request() *kvoncev1.WatchRequest {
-	return &kvoncev1.WatchRequest{Hello: &kvoncev1.Hello{Incarnation: []byte(w.cluster)}, Start: []byte(w.start),
-		End: []byte(w.end), Mode: w.mode, AfterRevision: w.revision, HeartbeatMs: uint32(w.heartbeat.Milliseconds()),
-		KeysOnly: w.keysOnly}
+	return &kvoncev1.WatchRequest{Hello: &kvoncev1.Hello{Incarnation: []byte(w.cluster)}, Start: []byte(w.Start),
+		End: []byte(w.End), Mode: w.mode, AfterRevision: w.revision, HeartbeatMs: uint32(w.Heartbeat.Milliseconds()),
+		KeysOnly: w.KeysOnly}
 }
 
 func (w *watcher) interrupted(ctx context.Context) bool {
@@ -246,5 +246,5 @@ func (w *watcher) interruption(ctx context.Context, connErr error) error {
 }
 
 func (w *watcher) fail(code Code, message string) *Error {
-	return &Error{Op: w.op, Code: code, Outcome: NotApplied, Message: message}
+	return &Error{Op: w.Op, Code: code, Outcome: NotApplied, Message: message}
 }

@@ -97,7 +97,7 @@ func (w *Work) run(ctx context.Context, c *Consumer, h Handler) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("handler panicked: %v", v)
-			c.client.config.log.Error("handler panicked",
+			c.client.config.Log.Error("handler panicked",
 				c.logArgs(&w.Message, "consumer", c.name, "err", err, "stack", string(debug.Stack()))...)
 		}
 	}()
@@ -131,7 +131,7 @@ func (w *Work) commitGuarded(ctx context.Context, send commitFunc, txn *kvoncev1
 		if !errors.Is(err, ErrCompareFailed) {
 			return resp.receipt(), err
 		}
-		current := pinRevisions(compares, resp.response.GetCommand().GetOps())
+		current := pinRevisions(compares, resp.Response.GetCommand().GetOps())
 		if !slices.EqualFunc(guards, current[:len(guards)], sameRevision) {
 			return Receipt{}, errLostRace
 		}

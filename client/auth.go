@@ -3,14 +3,9 @@ package client
 import (
 	"context"
 	"crypto/rand"
-	"errors"
-	"fmt"
 	"os"
 	"strings"
 	"sync"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/internal/sys/typed"
@@ -35,49 +30,6 @@ func WithTokenFile(path string) Option {
 	}
 	return func(c *config) { c.Token = read }
 }
-
-var (
-	errMalformedToken = errors.New("malformed token: it must be one line of printable ASCII, with no other text")
-	errPlaintextToken = errors.New("cannot send a token to a remote host without TLS" + caHint)
-)
-
-// malformed reports whether token contains characters that are not allowed in an HTTP header.
-func malformed(token string) bool {
-	return strings.ContainsFunc(token, func(r rune) bool { return r < ' ' || r > '~' })
-}
-
-// checkToken rejects a malformed token. An unreadable token file is not an error yet, because the
-// file may be created before the token is needed.
-func (c *config) checkToken() error {
-	if c.Token == nil {
-		return nil
-	}
-	if token, err := c.Token(); err == nil && malformed(token) {
-		return fmt.Errorf("client: %w", errMalformedToken)
-	}
-	return nil
-}
-
-// bearer sends a bearer token with each RPC (RFC 6750, section 2.1).
-type bearer struct {
-	token    func() (string, error)
-	loopback bool // the connection need not be encrypted
-}
-
-// GetRequestMetadata implements credentials.PerRPCCredentials.
-func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	token, err := b.token()
-	switch {
-	case err != nil:
-		return nil, status.Errorf(codes.Unauthenticated, "cannot read the token file: %v", err)
-	case malformed(token):
-		return nil, status.Error(codes.Unauthenticated, errMalformedToken.Error())
-	}
-	return map[string]string{"authorization": "Bearer " + token}, nil
-}
-
-// RequireTransportSecurity implements credentials.PerRPCCredentials.
-func (b bearer) RequireTransportSecurity() bool { return !b.loopback }
 
 // NewToken generates a random token and its hash. The cluster stores only the hash.
 func NewToken() (token string, hash []byte) {

@@ -64,7 +64,7 @@ type batch struct {
 	consumer  *Consumer
 	start     time.Time
 	unsettled map[string]bool // the entities with a message that needs a retry
-	lost      *call           // a request that may have applied the pending messages, or nil
+	lost      *lostRequest    // a request that may have applied the pending messages, or nil
 	attaching sync.WaitGroup  // the calls that add payloads to new dead letters
 }
 
@@ -113,7 +113,7 @@ func (b *batch) sendTogether(ctx context.Context, entries []batchEntry) (rest []
 	for i, e := range entries {
 		messages[i] = e.pb
 	}
-	resp, failure := b.consumer.submit(ctx, b.consumer.newBatch("process", messages).after(b.lost))
+	resp, failure := b.consumer.submit(ctx, b.consumer.newBatch("process", messages), b.lost)
 	b.lost = resp.Lost
 	// Without a usable cluster, single calls would fail in the same way, and each could take as long.
 	if failure != nil && ctx.Err() == nil && !hasCodeOf(failure, ErrUnavailable, ErrUnauthenticated) {

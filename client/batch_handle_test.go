@@ -60,7 +60,7 @@ func TestHandleSharesBatchesOnlyAmongManyIndependentCallers(t *testing.T) {
 	} {
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			c, spy := f.spiedConsumer(test.options...)
-			defer c.client.shutDown()
+			defer c.client.driver.Stop()
 			var decisions atomic.Int64
 			b := sharedBatch{consumer: c.client.Consumer("c", WithoutLease(), WithObserver(func(Decision) { decisions.Add(1) }))}
 			b.consumer.combiners.process.lingers = true
@@ -148,7 +148,7 @@ func TestCallThatLeavesAnUnsentBatchIsNeverApplied(t *testing.T) {
 func TestCallThatLeavesASentBatchDoesNotMakeTheOthersDuplicates(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		spy.edit.Store(new(func(*kvoncev1.Response) { time.Sleep(2 * grace.Period) }))
 		ctx, cancel := context.WithCancelCause(t.Context())
 		b := shareBatch(c)
@@ -165,7 +165,7 @@ func TestCallThatLeavesASentBatchDoesNotMakeTheOthersDuplicates(t *testing.T) {
 func TestSharedBatchWithALostResponseIsNeverReportedAsNotApplied(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		spy.edit.Store(new(func(r *kvoncev1.Response) {
 			r.Code, r.Result, r.Batch = kvoncev1.Code_ANSWER_GONE, nil, nil
 			_, err := f.Inbox().Pause(t.Context(), "c")
@@ -214,7 +214,7 @@ func TestHandleKeepsTheOrderOfAnEntity(t *testing.T) {
 func TestHandleSuspendsBatchesWhoseResponsesDoNotFit(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		f.store("large", strings.Repeat("x", 200<<10))
 		b := shareBatch(c)
 		for round := range 2 {
@@ -231,7 +231,7 @@ func TestHandleSuspendsBatchesWhoseResponsesDoNotFit(t *testing.T) {
 func TestHandleLeavesABacklogToTheRequestWindow(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		b := shareBatch(c)
 		c.client.committing.Add(20_000) // of other consumers
 		b.handle(t.Context(), "a")
@@ -244,7 +244,7 @@ func TestHandleLeavesABacklogToTheRequestWindow(t *testing.T) {
 func TestCallThatGaveUpIsNotMovedToANewRegistration(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer(WithTTL(5 * time.Second))
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		spy.dropFirst = true
 		_, err := c.client.Put(t.Context(), "connected", nil)
 		require.NoError(t, err)

@@ -24,7 +24,7 @@ func withLeases(t *testing.T, test func(*testing.T, *inboxFixture, *Consumer, *b
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.cluster.WaitRecords()
 		spied, spy := f.spiedConsumer()
-		defer spied.client.shutDown()
+		defer spied.client.driver.Stop()
 		c := spied.client.Consumer("c", options...)
 		learnLevel(t, c)
 		test(t, f, c, spy)
@@ -283,10 +283,4 @@ func TestOverloadMayShedABatchOnlyIfItMayShedEachCall(t *testing.T) {
 		}
 		require.Equal(t, want, g.deadline)
 	}
-	sheddable := func(m *kvoncev1.BatchMessage) bool {
-		return (&Consumer{client: &Client{}}).newBatch("", []*kvoncev1.BatchMessage{m}).sheddable
-	}
-	require.True(t, sheddable(&kvoncev1.BatchMessage{Begin: &kvoncev1.Begin{Delivery: &kvoncev1.Delivery{}}}))
-	require.False(t, sheddable(&kvoncev1.BatchMessage{Begin: &kvoncev1.Begin{Delivery: &kvoncev1.Delivery{Entity: []byte("e")}}}))
-	require.False(t, sheddable(&kvoncev1.BatchMessage{Complete: &kvoncev1.Complete{}}))
 }

@@ -75,7 +75,7 @@ func TestRepeatedBeginIsNotBlockedByItsOwnLostCall(t *testing.T) {
 				f.cluster.WaitRecords()
 				outage := &beginOutage{end: make(chan struct{})}
 				client := f.connect(WithDialOptions(grpc.WithChainStreamInterceptor(outage.intercept)))
-				defer client.shutDown()
+				defer client.driver.Stop()
 				c := client.Consumer("c", WithExternal(0))
 				learnLevel(t, c)
 				b := &sharedBatch{consumer: c}

@@ -24,16 +24,16 @@ func (s *batchSize) add(consumer string, m *kvoncev1.BatchMessage) bool {
 	return true
 }
 
-func (c *Consumer) newBatch(op string, messages []*kvoncev1.BatchMessage) *call {
-	return c.newCommand(op+" batch", &kvoncev1.Command{Kind: &kvoncev1.Command_ProcessBatch{
+func (c *Consumer) newBatch(op string, messages []*kvoncev1.BatchMessage) command {
+	return c.commandOf(op+" batch", &kvoncev1.Command{Kind: &kvoncev1.Command_ProcessBatch{
 		ProcessBatch: &kvoncev1.ProcessBatch{Consumer: []byte(c.name), Messages: messages}}})
 }
 
-// submitSingly sends a message outside of a batch. The lost request may be nil; see call.after.
+// submitSingly sends a message outside of a batch. The lost request may be nil.
 func (c *Consumer) submitSingly(
-	ctx context.Context, op string, m *kvoncev1.BatchMessage, lost *call,
+	ctx context.Context, op string, m *kvoncev1.BatchMessage, lost *lostRequest,
 ) (inboxResponse, *Error) {
-	return c.submit(ctx, c.newCall(op, m.GetMessageKey(), m.Call(nil)).after(lost))
+	return c.submit(ctx, c.newCommand(op, m.GetMessageKey(), m.Call(nil)), lost)
 }
 
 // ran reports whether a batch has a result for its message i. Otherwise the message must be resent.

@@ -34,7 +34,7 @@ func (c *Client) noteFeatureLevel(r *kvoncev1.InboxResult) {
 // rely on properties of single requests: their own traces, their number, and their order, which the
 // fallback from a batch does not keep.
 func (c *Consumer) mayShare(m *Message) bool {
-	config := &c.client.config
+	config := c.client.config
 	needsOrder := config.Ordered || (m.Entity != "" && !c.entitiesTakeTurns)
 	return c.holdsMessages || (config.Tracer == nil && config.MaxUnresolved == 0 && !needsOrder)
 }

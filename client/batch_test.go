@@ -136,7 +136,7 @@ func TestProcessBatchFailsMessagesSeparatelyAndKeepsEntityOrder(t *testing.T) {
 func TestProcessBatchSplitsAndResendsWhatHadNoSpace(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		f.set("client_answer_bytes", 64<<10)
 		items := f.counting(1010)
 		items[0].Result, items[500].Result, items[1009].Result = make([]byte, 40<<10), make([]byte, 40<<10), make([]byte, 70<<10)
@@ -154,7 +154,7 @@ func TestProcessBatchNeverReportsACommittedMessageAsNotApplied(t *testing.T) {
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_ANSWER_GONE, kvoncev1.Code_SEQUENCE_REUSED} { // resent together, and singly
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			c, spy := f.spiedConsumer()
-			defer c.client.shutDown()
+			defer c.client.driver.Stop()
 			spy.edit.Store(new(func(r *kvoncev1.Response) {
 				r.Code, r.Result, r.Batch = code, nil, nil
 				_, err := f.Inbox().Pause(t.Context(), "c")
@@ -173,12 +173,12 @@ func TestProcessBatchNeverReportsACommittedMessageAsNotApplied(t *testing.T) {
 func TestDeniedMessageDoesNotStallItsBatchAfterALostAttempt(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.enableAuthentication()
-		defer f.shutDown()
+		defer f.driver.Stop()
 		f.changeAccess(&kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_SetRole{SetRole: &kvoncev1.Role{Name: "worker",
 			Grants: []*kvoncev1.Grant{{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte("count")},
 				{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Name: []byte("c")}}}}})
 		c, spy := f.spiedConsumer(WithToken(f.issueToken("worker", 0)))
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		spy.dropFirst = true
 		items := f.counting(4)
 		items[1].Txn.Then(OpPut("denied", nil))
@@ -192,7 +192,7 @@ func TestDeniedMessageDoesNotStallItsBatchAfterALostAttempt(t *testing.T) {
 func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		var calls atomic.Int64
 		for round := 1; spy.batches.Load() == 0; round++ { // the scheduler decides what finishes together
 			require.Less(t, round, 50)
@@ -270,7 +270,7 @@ func TestFailedRequestDoesNotMakeADistantClusterLookNear(t *testing.T) {
 func TestProcessBatchContinuesInBatchesAfterAnOversizedResponse(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		f.set("client_answer_bytes", 64<<10)
 		items := f.counting(4)
 		items[0].Result = make([]byte, 70<<10)
@@ -282,7 +282,7 @@ func TestProcessBatchContinuesInBatchesAfterAnOversizedResponse(t *testing.T) {
 func TestProcessBatchDoesNotResendItsTailForEachMessageThatFits(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		f.set("client_answer_bytes", 64<<10)
 		f.store("large", strings.Repeat("x", 40<<10))
 		items := f.counting(30)
@@ -355,7 +355,7 @@ func TestLargeResponsesArriveOnASlowLink(t *testing.T) {
 func TestLargeBatchResponseArrivesOnASlowLink(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.shutDown()
+		defer c.client.driver.Stop()
 		f.store("large", strings.Repeat("x", 80<<10)) // three values fit into one response
 		items := f.counting(3)
 		for _, item := range items {

@@ -66,7 +66,7 @@ func TestIncidentCallsRequireTheOperatePermission(t *testing.T) {
 		ctx := t.Context()
 		f.rejectAll(f.Consumer("payments"), "a", "b")
 		f.enableAuthentication()
-		defer f.shutDown()
+		defer f.driver.Stop()
 		letter := f.lettersOf("payments", "a")[0]
 		for _, grant := range []*kvoncev1.Grant{
 			{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Beginning: true}, {Right: kvoncev1.Grant_OPERATE},
@@ -98,7 +98,7 @@ func TestBulkRetryContinuesThroughLeaderChange(t *testing.T) {
 		f.serve()
 		defer f.stopServing()
 		f.Client = f.connect()
-		defer f.shutDown()
+		defer f.driver.Stop()
 		const count = bulkWindow + 8
 		f.set("page_keys", 5)
 		for i := range count {

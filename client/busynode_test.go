@@ -28,9 +28,9 @@ func withBusyNode(t *testing.T, keepalive action, test func(*testing.T, *fakeClu
 }
 
 func currentStream(c *Client) *stream {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.engine.stream
+	c.driver.mu.Lock()
+	defer c.driver.mu.Unlock()
+	return c.driver.engine.stream
 }
 
 // requireLeavesAfter checks that the client gives up its stream at the first check after the limit.
@@ -98,9 +98,9 @@ func TestOwnerOfAnEphemeralKeyStaysOnABusyNode(t *testing.T) {
 			f := newFakeCluster(t, 1)
 			c := f.open(WithTTL(ttl))
 			require.NoError(t, c.put(testCtx(t), "k"))
-			c.mu.Lock()
-			c.lifetimeLocked(c.engine.id)
-			c.mu.Unlock()
+			c.driver.mu.Lock()
+			c.driver.lifetimeLocked(c.driver.engine.id)
+			c.driver.mu.Unlock()
 			f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action { return action{apply: isTouch(r)} })
 			go func() { _ = c.put(t.Context(), "k") }()
 			requireLeavesAfter(t, c, 15*time.Second)

@@ -121,9 +121,9 @@ func TestCloseNeverHangs(t *testing.T) {
 				waiting := make(chan error, 1)
 				go func() { waiting <- c.put(testCtx(t), "k") }()
 				require.Eventually(t, func() bool {
-					c.mu.Lock()
-					defer c.mu.Unlock()
-					return c.engine.open == 1
+					c.driver.mu.Lock()
+					defer c.driver.mu.Unlock()
+					return c.driver.engine.open == 1
 				}, testTimeout, time.Millisecond)
 				began := time.Now()
 				again := make(chan error, 1)
@@ -147,9 +147,9 @@ func TestCloseFailsRefusedWritesAsNotApplied(t *testing.T) {
 		waiting := make(chan error, 1)
 		go func() { waiting <- c.put(context.WithoutCancel(t.Context()), "k") }()
 		require.Eventually(t, func() bool {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			return c.engine.resends.Len() == 1
+			c.driver.mu.Lock()
+			defer c.driver.mu.Unlock()
+			return c.driver.engine.resends.Len() == 1
 		}, testTimeout, time.Millisecond)
 		require.NoError(t, c.Close(within(t, 100*time.Millisecond)))
 		err := <-waiting
@@ -191,9 +191,9 @@ func TestG10CloseOfAnExpiredClientKeepsItsJournal(t *testing.T) {
 	f.registry.expire()
 	go func() { _ = c.put(testCtx(t), "k") }() // This write makes the client notice that it has expired.
 	require.Eventually(t, func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.engine.id.ended
+		c.driver.mu.Lock()
+		defer c.driver.mu.Unlock()
+		return c.driver.engine.id.ended
 	}, testTimeout, time.Millisecond)
 	var unresolved *UnresolvedError
 	require.ErrorAs(t, c.Close(within(t, 50*time.Millisecond)), &unresolved)

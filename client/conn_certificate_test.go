@@ -83,7 +83,7 @@ func withCertifiedClient(f *inboxFixture, ca testCA, test func(*certifiedClient)
 	c.Client, err = Open(t.Context(), append([]Option{WithPinnedEndpoints("127.0.0.1:1"), WithTLS(config),
 		c.ports.option(), WithLogger(slog.New(slog.NewTextHandler(&c.log, nil)))}, more...)...)
 	require.NoError(t, err)
-	defer c.shutDown()
+	defer c.driver.Stop()
 	test(c)
 }
 

@@ -29,13 +29,13 @@ var (
 
 // detectCrowd reports whether s would be the client's first session, and a node has kept the client
 // waiting for a handshake. If so, the client becomes patient.
-func (c *Client) detectCrowd(s *session) bool {
-	if !c.isNew() || !c.sessionConns.hasQueued(s.conn) {
+func (d *driver) detectCrowd(s *session) bool {
+	if !d.isNew() || !d.sessionConns.hasQueued(s.conn) {
 		return false
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.engine.crowdEnds = time.Now().Add(crowdDuration.Delay(0))
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.engine.crowdEnds = time.Now().Add(crowdDuration.Delay(0))
 	return true
 }
 
@@ -44,6 +44,12 @@ func (c *Client) detectCrowd(s *session) bool {
 func (e *engine) isInCrowd(now time.Time) bool {
 	isOwner := e.id != nil && e.id.lifetime != nil
 	return now.Before(e.crowdEnds) && !isOwner
+}
+
+func (d *driver) isInCrowd(now time.Time) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.engine.isInCrowd(now)
 }
 
 // leaderlessLimit returns how long the client stays with a node that has no leader.
@@ -63,10 +69,10 @@ func (e *engine) retryDelays(now time.Time) backoff.Policy {
 }
 
 // isNew reports whether the client has never had a session.
-func (c *Client) isNew() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return !c.engine.hasConnected
+func (d *driver) isNew() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return !d.engine.hasConnected
 }
 
 // hasQueued reports whether a handshake has taken long, either on a connection that has just become

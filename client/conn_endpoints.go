@@ -22,7 +22,7 @@ const (
 )
 
 // endpoints is the address book. It chooses the order in which sessions and watches try the nodes.
-// Client.mu guards it, except that pinned and configured never change.
+// driver.mu guards it, except that pinned and configured never change.
 type endpoints struct {
 	// pinned restricts the client to the configured addresses, so that it learns no others.
 	pinned     bool

@@ -28,7 +28,7 @@ type dialResult struct {
 // connector picks a session from one round of connection attempts, and records why the other
 // attempts failed. Only the goroutine that runs the round uses it.
 type connector struct {
-	client *Client
+	driver *driver
 	hello  *kvoncev1.Hello
 	// Whether any endpoint failed in each of these ways.
 	wrongCluster, tlsMismatch, unreachable bool
@@ -42,29 +42,36 @@ type connector struct {
 }
 
 // connect opens a session, preferably to the leader.
-func (c *Client) connect(ctx context.Context) (*session, error) {
-	c.mu.Lock()
-	c.engine.verifyCluster = false
-	c.engine.dials++
-	id, hello := c.engine.hello()
-	addrs := c.engine.endpoints.round(time.Now())
-	doubtful := c.engine.doubtfulAmong(addrs)
-	c.mu.Unlock()
+func (d *driver) connect(ctx context.Context) (*session, error) {
+	d.mu.Lock()
+	d.engine.verifyCluster = false
+	d.engine.dials++
+	id, hello := d.engine.hello()
+	addrs := d.engine.endpoints.round(time.Now())
+	doubtful := d.engine.doubtfulAmong(addrs)
+	d.mu.Unlock()
 
-	round := &connector{client: c, hello: hello, err: errors.New("no endpoint is reachable")}
-	nodes := c.impatientWith(doubtful, c.searchSessions(addrs, id, hello))
+	round := &connector{driver: d, hello: hello, err: errors.New("no endpoint is reachable")}
+	nodes := d.impatientWith(doubtful, d.searchSessions(addrs, id, hello))
 	found := round.pick(ctx, nodes)
 	if found != nil {
 		if round.metCrowd {
-			c.sessionConns.withdrawHandshakes()
+			d.sessionConns.withdrawHandshakes()
 		}
 		return found, nil
 	}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.engine.roundFailed(round)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.engine.roundFailed(round)
 	return nil, round.err
+}
+
+// dialRound returns the number of the current round of connection attempts.
+func (d *driver) dialRound() uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.engine.dials
 }
 
 // doubtfulAmong returns the addresses that get only a short attempt in this round. If the client
@@ -79,27 +86,27 @@ func (e *engine) doubtfulAmong(addrs []string) []string {
 }
 
 // searchSessions returns a search that opens a session at each address.
-func (c *Client) searchSessions(addrs []string, id *identity, hello *kvoncev1.Hello) *search[dialResult] {
+func (d *driver) searchSessions(addrs []string, id *identity, hello *kvoncev1.Hello) *search[dialResult] {
 	return &search[dialResult]{
-		untried: addrs, parallel: maxParallel, stagger: c.config.timing.stagger,
+		untried: addrs, parallel: maxParallel, stagger: d.config.timing.stagger,
 		try: func(ctx context.Context, addr string) (dialResult, error) {
-			s, err := c.openSession(ctx, addr, id, hello)
+			s, err := d.openSession(ctx, addr, id, hello)
 			return dialResult{addr, s}, err
 		},
-		discard:     func(d dialResult) { d.session.discard() },
-		withTimeout: c.config.timing.withHandshakeTimeout,
+		discard:     func(dialed dialResult) { dialed.session.discard() },
+		withTimeout: d.config.timing.withHandshakeTimeout,
 	}
 }
 
 // impatientWith shortens a search's attempts at some addresses. A firewall may silently drop them,
 // and the next round cannot retry a load balancer until they have ended.
-func (c *Client) impatientWith(addrs []string, s *search[dialResult]) *search[dialResult] {
+func (d *driver) impatientWith(addrs []string, s *search[dialResult]) *search[dialResult] {
 	try := s.try
 	s.try = func(ctx context.Context, addr string) (dialResult, error) {
 		if !slices.Contains(addrs, addr) {
 			return try(ctx, addr)
 		}
-		ctx, cancel := c.config.timing.withHandshakeTimeout(ctx, c.config.timing.stagger)
+		ctx, cancel := d.config.timing.withHandshakeTimeout(ctx, d.config.timing.stagger)
 		defer cancel()
 		return try(ctx, addr)
 	}
@@ -162,8 +169,8 @@ func (cn *connector) pick(ctx context.Context, nodes *search[dialResult]) *sessi
 		if err != nil {
 			continue
 		}
-		cn.metCrowd = cn.metCrowd || cn.client.detectCrowd(dialed.session)
-		leader := cn.redirect(dialed.session)
+		cn.metCrowd = cn.metCrowd || cn.driver.detectCrowd(dialed.session)
+		leader := cn.driver.redirect(dialed.session)
 		switch {
 		case leader == "":
 			follower.discard()
@@ -172,7 +179,7 @@ func (cn *connector) pick(ctx context.Context, nodes *search[dialResult]) *sessi
 			follower = dialed.session
 			nodes.untried = []string{leader}
 			if follower.stream.forwards {
-				stop := cn.client.limitRedirect(leader, cancel)
+				stop := cn.driver.limitRedirect(leader, cancel)
 				defer stop()
 			}
 		default:
@@ -184,10 +191,10 @@ func (cn *connector) pick(ctx context.Context, nodes *search[dialResult]) *sessi
 
 // limitRedirect calls giveUp once the client has waited long enough for the leader, unless stop is
 // called first.
-func (c *Client) limitRedirect(leader string, giveUp func()) (stop func()) {
-	limit, release := c.config.timing.withHandshakeTimeout(context.Background(), c.config.timing.redirect)
+func (d *driver) limitRedirect(leader string, giveUp func()) (stop func()) {
+	limit, release := d.config.timing.withHandshakeTimeout(context.Background(), d.config.timing.redirect)
 	detach := context.AfterFunc(limit, func() {
-		c.markFailed(leader)
+		d.markFailed(leader)
 		giveUp()
 	})
 	return func() {
@@ -197,10 +204,10 @@ func (c *Client) limitRedirect(leader string, giveUp func()) (stop func()) {
 }
 
 // markFailed records that an address could not be used.
-func (c *Client) markFailed(addr string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.engine.endpoints.markFailed(addr, time.Now())
+func (d *driver) markFailed(addr string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.engine.endpoints.markFailed(addr, time.Now())
 }
 
 // checkAgainst rejects a node that is not in the cluster of the follower that redirected the
@@ -213,18 +220,16 @@ func (cn *connector) checkAgainst(follower *session, dialed dialResult, err erro
 		return err
 	}
 	dialed.session.discard()
-	cn.client.mu.Lock()
-	defer cn.client.mu.Unlock()
-	cn.client.engine.warnOfForeignAddress(dialed.addr)
+	cn.driver.warnOfForeignAddress(dialed.addr)
 	return errWrongCluster
 }
 
 // redirect returns the leader's address if the node is a follower and the leader may be tried.
-func (cn *connector) redirect(s *session) string {
+func (d *driver) redirect(s *session) string {
 	addr := s.stream.redirect(s.welcome.GetLeader())
-	cn.client.mu.Lock()
-	defer cn.client.mu.Unlock()
-	engine := cn.client.engine
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	engine := d.engine
 	if !engine.worthTrying(s.stream, addr, time.Now()) {
 		return ""
 	}
@@ -239,21 +244,31 @@ func (cn *connector) redirect(s *session) string {
 // record updates the endpoint's history with the result of a connection attempt.
 func (cn *connector) record(ctx context.Context, addr string, err error) {
 	successor, restored := errors.AsType[*successorError](err)
-	cn.client.mu.Lock()
-	defer cn.client.mu.Unlock()
-	engine := cn.client.engine
 	switch {
 	case err == nil:
-		engine.endpoints.markReachable(addr)
+		cn.driver.markReachable(addr)
 	case restored:
 		cn.followed = true
-		engine.follow(cn.hello, successor.welcome)
-		engine.endpoints.suggest(addr, successor.welcome.GetIncarnation())
+		cn.driver.follow(addr, cn.hello, successor.welcome)
 	case ctx.Err() == nil: // The node is not at fault if the round was cancelled.
-		engine.endpoints.markFailed(addr, time.Now())
-		engine.config.Log.Debug("connection attempt failed", "endpoint", addr, "err", err)
+		cn.driver.markFailed(addr)
+		cn.driver.config.Log.Debug("connection attempt failed", "endpoint", addr, "err", err)
 		cn.noteFailure(err)
 	}
+}
+
+func (d *driver) markReachable(addr string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.engine.endpoints.markReachable(addr)
+}
+
+// follow switches to the restored cluster that the node at addr belongs to.
+func (d *driver) follow(addr string, from *kvoncev1.Hello, welcome *kvoncev1.Welcome) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.engine.follow(from, welcome)
+	d.engine.endpoints.suggest(addr, welcome.GetIncarnation())
 }
 
 // noteFailure records how an attempt failed, for roundFailed and for the round's error.

@@ -59,14 +59,7 @@ type leaderSearch struct {
 // startIfDue starts a search, if the session is forwarded and the client has other addresses to
 // try.
 func (l *leaderSearch) startIfDue(s *session, now time.Time) {
-	client := s.client
-	client.mu.Lock()
-	endpoints := client.engine.endpoints
-	hasOtherAddrs := !endpoints.pinned || len(endpoints.configured) > 1
-	needed := s.stream.forwarding && hasOtherAddrs && !client.engine.isInCrowd(now)
-	term := s.stream.term
-	client.mu.Unlock()
-
+	needed, term := s.driver.needsLeaderSearch(s.stream, now)
 	if term > l.term { // The new term's leader may be reachable.
 		l.term = term
 		l.failures = 0
@@ -76,35 +69,50 @@ func (l *leaderSearch) startIfDue(s *session, now time.Time) {
 	if !needed || running || now.Before(l.due) {
 		return
 	}
-	ctx, cancel := context.WithCancel(client.ctx)
+	ctx, cancel := context.WithCancel(s.driver.ctx)
 	result := make(chan *session, 1)
 	l.result = result
 	l.cancel = cancel
-	client.goroutines.Go(func() { result <- client.openLeaderSession(ctx, term) })
+	s.driver.goroutines.Go(func() { result <- s.driver.openLeaderSession(ctx, term) })
 }
 
 // finish handles the result of a search. It returns the session that replaces s, if any.
 func (l *leaderSearch) finish(s, found *session) *session {
 	l.cancel()
 	l.result = nil
-	l.due = time.Now().Add(s.client.config.timing.leaderSearch.Delay(l.failures))
+	l.due = time.Now().Add(s.driver.config.timing.leaderSearch.Delay(l.failures))
 	l.failures++
 	if found == nil {
 		return nil
 	}
-	s.client.mu.Lock()
 	elected := found.stream.node == s.stream.node
-	if elected {
-		s.stream.forwarding = false
-	} else {
-		s.stream.retire()
-	}
-	s.client.mu.Unlock()
+	s.driver.endForwarding(s.stream, elected)
 	if elected {
 		found.discard()
 		return nil
 	}
 	return found
+}
+
+// needsLeaderSearch reports whether a search could shorten the stream's route. It also returns the
+// highest Raft term that the stream has seen.
+func (d *driver) needsLeaderSearch(s *stream, now time.Time) (needed bool, term uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	endpoints := d.engine.endpoints
+	hasOtherAddrs := !endpoints.pinned || len(endpoints.configured) > 1
+	return s.forwarding && hasOtherAddrs && !d.engine.isInCrowd(now), s.term
+}
+
+// endForwarding keeps a stream whose own node has been elected, and retires any other.
+func (d *driver) endForwarding(s *stream, elected bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if elected {
+		s.forwarding = false
+	} else {
+		s.retire()
+	}
 }
 
 // stop ends a running search.
@@ -117,14 +125,13 @@ func (l *leaderSearch) stop() {
 
 // openLeaderSession tries all known addresses and the leader's advertised one. It returns a session
 // to a leader of at least the given term, or nil.
-func (c *Client) openLeaderSession(ctx context.Context, term uint64) *session {
-	known := c.knownAddrs()
-	c.mu.Lock()
-	c.engine.dials++
-	id, hello := c.engine.hello()
-	c.mu.Unlock()
-	round := &connector{client: c, hello: hello}
-	nodes := c.searchSessions(slices.Clone(known), id, hello)
+func (d *driver) openLeaderSession(ctx context.Context, term uint64) *session {
+	known := d.knownAddrs()
+	d.mu.Lock()
+	d.engine.dials++
+	id, hello := d.engine.hello()
+	d.mu.Unlock()
+	nodes := d.searchSessions(slices.Clone(known), id, hello)
 	for dialed, err := range nodes.results(ctx) {
 		if err != nil {
 			continue
@@ -134,7 +141,7 @@ func (c *Client) openLeaderSession(ctx context.Context, term uint64) *session {
 		if isLeader && leader.GetTerm() >= term {
 			return dialed.session
 		}
-		leaderAddr := round.redirect(dialed.session)
+		leaderAddr := d.redirect(dialed.session)
 		if leaderAddr != "" && !slices.Contains(known, leaderAddr) {
 			known = append(known, leaderAddr)
 			nodes.untried = append([]string{leaderAddr}, nodes.untried...)

@@ -191,11 +191,11 @@ func TestSilentLearnedAddressesDoNotDelayTheConfiguredOne(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			// The load balancer drops the connection, and passes the next one to a follower.
 			n.route(tunnel, cluster.Others(cluster.Leader())[0])
-			c.mu.Lock()
-			if c.session != nil {
-				c.session.cancel()
+			c.driver.mu.Lock()
+			if c.driver.session != nil {
+				c.driver.session.cancel()
 			}
-			c.mu.Unlock()
+			c.driver.mu.Unlock()
 			_, err := c.Put(within(t, time.Second), "k", nil)
 			require.NoError(t, err, "round %d", i)
 		}
@@ -261,10 +261,10 @@ func TestFailedConnectionIsRetriedWithoutWaitingForSilentAddresses(t *testing.T)
 		n.mu.Lock()
 		delete(n.routes, tunnel)
 		n.mu.Unlock()
-		c.mu.Lock()
-		c.engine.endpoints.suggest(advertised(cluster.Leader()), c.engine.incarnation)
-		c.session.cancel()
-		c.mu.Unlock()
+		c.driver.mu.Lock()
+		c.driver.engine.endpoints.suggest(advertised(cluster.Leader()), c.driver.engine.incarnation)
+		c.driver.session.cancel()
+		c.driver.mu.Unlock()
 		time.Sleep(400 * time.Millisecond)
 		n.route(tunnel, follower)
 		_, err = c.Put(within(t, time.Second), "k", nil)

@@ -38,9 +38,9 @@ func TestLaggingClientDialsOnlyTheNodesThatItNeeds(t *testing.T) {
 			f.nodes[0].offersForwarding = true
 			ports := &busyPorts{dial: slowDial(f, 3*time.Second)}
 			c := f.open(ports.option(), withLag(time.Second))
-			c.mu.Lock()
-			c.engine.hasConnected = true // A new client would stay with the follower.
-			c.mu.Unlock()
+			c.driver.mu.Lock()
+			c.driver.engine.hasConnected = true // A new client would stay with the follower.
+			c.driver.mu.Unlock()
 			require.NoError(t, c.put(within(t, time.Minute), "k"))
 			require.Equal(t, wantDials, ports.dials.Load())
 			require.Equal(t, leader, connectedNode(c))

@@ -15,10 +15,10 @@ import (
 
 // checkReferral checks the result of a handshake with a learned address, and returns the error to
 // use instead. Configured endpoints need no proof.
-func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, welcome *kvoncev1.Welcome, err error) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	learnedFrom := c.engine.endpoints.records[addr].cluster
+func (d *driver) checkReferral(addr string, hello *kvoncev1.Hello, welcome *kvoncev1.Welcome, err error) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	learnedFrom := d.engine.endpoints.records[addr].cluster
 	if learnedFrom == nil {
 		return err
 	}
@@ -32,10 +32,10 @@ func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, welcome *kvon
 		err = errWrongCluster
 	}
 	if errors.Is(err, errWrongCluster) {
-		c.engine.warnOfForeignAddress(addr)
+		d.warnOfForeignAddress(addr)
 	}
 	if err == nil {
-		c.engine.endpoints.update(addr, func(r *addressRecord) {
+		d.engine.endpoints.update(addr, func(r *addressRecord) {
 			r.cluster = welcome.GetIncarnation()
 			r.unproven = false
 		})
@@ -43,34 +43,34 @@ func (c *Client) checkReferral(addr string, hello *kvoncev1.Hello, welcome *kvon
 	return err
 }
 
-func (e *engine) warnOfForeignAddress(addr string) {
-	e.log.Warn("ignoring an address that the cluster advertises, because here it belongs to another cluster",
+func (d *driver) warnOfForeignAddress(addr string) {
+	d.engine.log.Warn("ignoring an address that the cluster advertises, because here it belongs to another cluster",
 		"address", addr)
 }
 
 // clusterToProve returns the cluster that the node at addr must belong to before it gets a request
 // without a handshake. It returns nil for a configured address.
-func (c *Client) clusterToProve(addr string) []byte {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	learnedFrom := c.engine.endpoints.records[addr].cluster
-	if learnedFrom != nil && c.engine.incarnation != nil {
-		return c.engine.incarnation
+func (d *driver) clusterToProve(addr string) []byte {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	learnedFrom := d.engine.endpoints.records[addr].cluster
+	if learnedFrom != nil && d.engine.incarnation != nil {
+		return d.engine.incarnation
 	}
 	return learnedFrom
 }
 
 // dialKnown connects to a known address for a request that has no handshake.
-func (c *Client) dialKnown(ctx context.Context, addr string) (*grpc.ClientConn, error) {
-	if cluster := c.clusterToProve(addr); cluster != nil {
-		return c.dialMemberOf(ctx, addr, cluster)
+func (d *driver) dialKnown(ctx context.Context, addr string) (*grpc.ClientConn, error) {
+	if cluster := d.clusterToProve(addr); cluster != nil {
+		return d.dialMemberOf(ctx, addr, cluster)
 	}
-	return c.dial(addr)
+	return d.dial(addr)
 }
 
 // dialMemberOf connects to an address, and fails unless its node belongs to the given cluster.
-func (c *Client) dialMemberOf(ctx context.Context, addr string, cluster []byte) (*grpc.ClientConn, error) {
-	conn, err := c.dial(addr)
+func (d *driver) dialMemberOf(ctx context.Context, addr string, cluster []byte) (*grpc.ClientConn, error) {
+	conn, err := d.dial(addr)
 	if err != nil {
 		return nil, err
 	}

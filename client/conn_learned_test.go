@@ -101,9 +101,9 @@ func testRestoredClusterIsFollowedOnlyAtAConfiguredEndpoint(t *testing.T) {
 	_, err := c.Put(testCtx(t), "k", nil)
 	require.NoError(t, err)
 	cluster := func() string {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return string(c.engine.incarnation)
+		c.driver.mu.Lock()
+		defer c.driver.mu.Unlock()
+		return string(c.driver.engine.incarnation)
 	}
 	original := cluster()
 

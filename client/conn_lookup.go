@@ -55,9 +55,14 @@ type lookup struct {
 	ended atomic.Pointer[time.Time]
 }
 
-func (c *Client) newLookup(addr string) *lookup {
-	return &lookup{Builder: resolver.Get("dns"), unfinished: &c.engine.lookups,
-		shuffle: c.engine.endpoints.mayBeLoadBalancer(addr)}
+func (d *driver) newLookup(addr string) *lookup {
+	return &lookup{Builder: resolver.Get("dns"), unfinished: &d.engine.lookups,
+		shuffle: d.mayBeLoadBalancer(addr)}
+}
+
+// mayBeLoadBalancer needs no mutex, because the configured endpoints never change.
+func (d *driver) mayBeLoadBalancer(addr string) bool {
+	return d.engine.endpoints.mayBeLoadBalancer(addr)
 }
 
 // Build implements resolver.Builder.

@@ -32,7 +32,7 @@ var connectParams = grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout:
 // session.
 type connPool struct {
 	// The fields above mu do not change once the pool is in use.
-	client *Client
+	driver *driver
 	// linger is how long an unused connection stays open.
 	linger time.Duration
 	// redial is how old a broken connection must be before it is replaced.
@@ -78,10 +78,8 @@ type pooledConn struct {
 
 // acquire returns a connection with capacity for one more stream. The caller must release it.
 func (p *connPool) acquire(addr string) (*pooledConn, error) {
-	p.client.mu.Lock()
-	balanced := p.client.engine.endpoints.mayBeLoadBalancer(addr)
-	round := p.client.engine.dials
-	p.client.mu.Unlock()
+	balanced := p.driver.mayBeLoadBalancer(addr)
+	round := p.driver.dialRound()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -119,25 +117,25 @@ func (p *connPool) dialLocked(addr string, round uint64) (*pooledConn, error) {
 		pool:    p,
 		addr:    addr,
 		dialed:  time.Now(),
-		lookup:  p.client.newLookup(addr),
+		lookup:  p.driver.newLookup(addr),
 		round:   round,
 		streams: 1,
 	}
-	counting := grpc.WithTransportCredentials(countingCredentials{p.client.encryption(), &conn.traffic})
+	counting := grpc.WithTransportCredentials(countingCredentials{p.driver.encryption(), &conn.traffic})
 	// A standby has no stream, so without pings its loss would show only in a failover.
-	pinged := slices.Contains(p.standby, addr) && !p.client.pingsForbidden.Load()
+	pinged := slices.Contains(p.standby, addr) && !p.driver.pingsForbidden.Load()
 	options := append([]grpc.DialOption{counting, connectParams, pings(pinged), grpc.WithIdleTimeout(0)}, p.options...)
-	clientConn, err := p.client.dialWith(addr, conn.lookup, options...)
+	clientConn, err := p.driver.dialWith(addr, conn.lookup, options...)
 	if err != nil {
 		return nil, err
 	}
 	conn.ClientConn = clientConn
 
-	open, markClosed := context.WithCancel(p.client.ctx)
+	open, markClosed := context.WithCancel(p.driver.ctx)
 	conn.markClosed = markClosed
 	conn.linger = time.AfterFunc(p.linger, conn.closeIfUnused)
 	if p.monitor != nil {
-		p.client.goroutines.Go(func() { p.monitor(open, conn) })
+		p.driver.goroutines.Go(func() { p.monitor(open, conn) })
 	}
 	p.conns = append(p.conns, conn)
 	return conn, nil
@@ -169,7 +167,7 @@ func (p *connPool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, conn := range p.conns {
-		p.client.goroutines.Go(conn.close)
+		p.driver.goroutines.Go(conn.close)
 	}
 	p.conns = nil
 	p.closed = true
@@ -228,7 +226,7 @@ func (conn *pooledConn) closeIfUnused() {
 		return
 	}
 	pool.conns = slices.Delete(pool.conns, index, index+1)
-	pool.client.goroutines.Go(conn.close) // Closing can block if the node is unresponsive.
+	pool.driver.goroutines.Go(conn.close) // Closing can block if the node is unresponsive.
 }
 
 // worthKeepingLocked reports whether an unused connection should stay open after it has lingered.

@@ -5,26 +5,26 @@ import (
 )
 
 // run is the connection manager goroutine. It keeps a session open while the client needs one.
-func (c *Client) run() {
-	for c.waitToReconnect() && c.awaitDemand() {
-		s, err := c.connect(c.ctx)
+func (d *driver) run() {
+	for d.waitToReconnect() && d.awaitDemand() {
+		s, err := d.connect(d.ctx)
 		if err != nil {
-			c.recordConnError(err)
+			d.recordConnError(err)
 			continue
 		}
 		for s != nil {
-			s = c.serve(s)
+			s = d.serve(s)
 		}
 	}
 }
 
 // awaitDemand blocks until a connection is needed. It returns false if the client is closed.
-func (c *Client) awaitDemand() bool {
-	for c.ctx.Err() == nil {
-		c.mu.Lock()
-		needed := c.engine.needsConnection()
-		idle := time.Until(c.engine.idleUntil())
-		c.mu.Unlock()
+func (d *driver) awaitDemand() bool {
+	for d.ctx.Err() == nil {
+		d.mu.Lock()
+		needed := d.engine.needsConnection()
+		idle := time.Until(d.engine.idleUntil())
+		d.mu.Unlock()
 		var keepalive <-chan time.Time
 		if idle > 0 {
 			keepalive = time.After(idle)
@@ -32,9 +32,9 @@ func (c *Client) awaitDemand() bool {
 			return true
 		}
 		select {
-		case <-c.connNeeded:
+		case <-d.connNeeded:
 		case <-keepalive:
-		case <-c.ctx.Done():
+		case <-d.ctx.Done():
 		}
 	}
 	return false
@@ -57,77 +57,77 @@ func (e *engine) idleUntil() time.Time {
 // waitToReconnect sleeps before the next connection attempt. The first attempts are immediate, and
 // the delay then grows for as long as no request makes progress. It returns false if the client is
 // closed.
-func (c *Client) waitToReconnect() bool {
-	if d := c.nextReconnectDelay(); d > 0 {
-		c.sleep(c.ctx, d)
+func (d *driver) waitToReconnect() bool {
+	if delay := d.nextReconnectDelay(); delay > 0 {
+		d.Sleep(d.ctx, delay)
 	}
-	return c.ctx.Err() == nil
+	return d.ctx.Err() == nil
 }
 
 // immediateAttempts is the number of consecutive connection attempts that are made without backoff.
 // It is high enough to follow a stale leader hint and then a correct one.
 const immediateAttempts = 3
 
-func (c *Client) nextReconnectDelay() time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	earlier := c.engine.reconnects
-	c.engine.reconnects++
+func (d *driver) nextReconnectDelay() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	earlier := d.engine.reconnects
+	d.engine.reconnects++
 	if earlier < immediateAttempts {
 		return 0
 	}
-	return c.config.timing.reconnect.Delay(earlier - immediateAttempts)
+	return d.config.timing.reconnect.Delay(earlier - immediateAttempts)
 }
 
 // recordConnError records why a round of connection attempts failed.
-func (c *Client) recordConnError(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.engine.connErr = err
-	c.config.Log.Debug("no connection", "err", err)
+func (d *driver) recordConnError(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.engine.connErr = err
+	d.config.Log.Debug("no connection", "err", err)
 }
 
 // serve uses a session until it fails or is retired. If the session was forwarded and the leader
 // has become reachable, it returns a session to the leader.
-func (c *Client) serve(s *session) *session {
-	if !c.install(s) {
+func (d *driver) serve(s *session) *session {
+	if !d.install(s) {
 		s.discard()
 		return nil
 	}
-	c.config.Log.Debug("connected", "endpoint", s.stream.addr, "node", s.stream.node)
+	d.config.Log.Debug("connected", "endpoint", s.stream.addr, "node", s.stream.node)
 	s.start()
-	next := c.monitorSession(s)
-	c.mu.Lock()
-	c.session = nil
-	c.mu.Unlock()
-	s.reportToPool()
-	s.drain(c.config.timing.drain)
+	next := d.monitorSession(s)
+	d.mu.Lock()
+	d.session = nil
+	d.mu.Unlock()
+	d.reportToPool(s)
+	s.drain(d.config.timing.drain)
 	return next
 }
 
 // install makes s the current session. It returns false if the client's identity has changed since
 // the handshake.
-func (c *Client) install(s *session) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if id, _ := c.engine.hello(); id != s.stream.identity {
+func (d *driver) install(s *session) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if id, _ := d.engine.hello(); id != s.stream.identity {
 		return false
 	}
-	c.session = s
-	c.engine.install(s.stream, s.welcome.GetIncarnation())
-	if c.config.authenticatesConnections() {
+	d.session = s
+	d.engine.install(s.stream, s.welcome.GetIncarnation())
+	if d.config.authenticatesConnections() {
 		s.stream.dial = s.conn.round
 	}
-	c.engine.startForwarding(s.stream, s.welcome.GetLeader())
+	d.engine.startForwarding(s.stream, s.welcome.GetLeader())
 	return true
 }
 
 // monitorSession blocks until the session ends or is retired. It closes the session if the node
 // becomes unresponsive. It returns the session that replaces s, if it has found one.
-func (c *Client) monitorSession(s *session) *session {
-	interval := c.config.timing.check
-	if c.config.TTL > 0 {
-		interval = min(interval, max(c.config.TTL/20, minPatience/10))
+func (d *driver) monitorSession(s *session) *session {
+	interval := d.config.timing.check
+	if d.config.TTL > 0 {
+		interval = min(interval, max(d.config.TTL/20, minPatience/10))
 	}
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -146,15 +146,15 @@ func (c *Client) monitorSession(s *session) *session {
 				return next
 			}
 		case now := <-ticker.C:
-			if s.checkUnresponsive(now) {
-				c.config.Log.Debug("node is unresponsive; reconnecting", "endpoint", s.stream.addr, "node", s.stream.node)
+			if d.checkUnresponsive(s, now) {
+				d.config.Log.Debug("node is unresponsive; reconnecting", "endpoint", s.stream.addr, "node", s.stream.node)
 				s.cancel()
 				<-s.done
 				return nil
 			}
-			s.retireIfTooSlow(now)
+			d.retireIfTooSlow(s.stream, now)
 			direct.startIfDue(s, now)
-			standby.dialIfDue(c, now)
+			standby.dialIfDue(d, now)
 		}
 	}
 }

@@ -168,17 +168,17 @@ func (conn *pooledConn) handshakeFailed(attempt context.Context, err error) {
 }
 
 // reportToPool tells the pool how the session ended, before the next one chooses a connection.
-func (s *session) reportToPool() {
-	s.client.mu.Lock()
+func (d *driver) reportToPool(s *session) {
+	d.mu.Lock()
 	served := s.stream.served
 	failure := s.stream.failure
 	denied := s.stream.denied
-	s.client.mu.Unlock()
+	d.mu.Unlock()
 	if served {
 		s.conn.succeeded()
 	}
 	switch {
-	case denied && s.client.config.authenticatesConnections():
+	case denied && d.config.authenticatesConnections():
 		s.conn.pool.retireAll()
 	case denied || failure != 0:
 		s.conn.failed(cmp.Or(failure, nodeUnusable))

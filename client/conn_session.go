@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,10 +32,10 @@ var errWrongCluster = errors.New("the node belongs to another cluster")
 // session is one gRPC stream to one node. Its sender goroutine sends the engine's requests, and
 // its receiver goroutine passes the responses to the engine.
 type session struct {
-	// These fields are set by openSession and do not change afterwards. Client.mu guards the
+	// These fields are set by openSession and do not change afterwards. driver.mu guards the
 	// contents of stream. After the handshake, only the sender sends on rpc and only the receiver
 	// receives.
-	client  *Client
+	driver  *driver
 	stream  *stream
 	welcome *kvoncev1.Welcome
 	conn    *pooledConn
@@ -59,13 +58,13 @@ func pings(withoutStream bool) grpc.DialOption {
 		PermitWithoutStream: withoutStream})
 }
 
-func (c *Client) dial(addr string) (*grpc.ClientConn, error) {
-	return c.dialWith(addr, c.newLookup(addr))
+func (d *driver) dial(addr string) (*grpc.ClientConn, error) {
+	return d.dialWith(addr, d.newLookup(addr))
 }
 
-func (c *Client) dialWith(addr string, dns *lookup, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
+func (d *driver) dialWith(addr string, dns *lookup, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
 	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(c.encryption()),
+		grpc.WithTransportCredentials(d.encryption()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 		pings(false),
 		grpc.WithDisableServiceConfig(),
@@ -75,11 +74,11 @@ func (c *Client) dialWith(addr string, dns *lookup, extra ...grpc.DialOption) (*
 	if typed.Loopback(addr) {
 		options = append(options, grpc.WithNoProxy())
 	}
-	if c.config.Token != nil {
-		options = append(options, grpc.WithPerRPCCredentials(bearer{c.config.Token, typed.Loopback(addr)}))
+	if d.config.Token != nil {
+		options = append(options, grpc.WithPerRPCCredentials(bearer{d.config.Token, typed.Loopback(addr)}))
 	}
 	// gRPC uses the first resolver for a scheme, so one in the caller's options takes precedence.
-	options = append(slices.Concat(options, extra, c.config.DialOptions), grpc.WithResolvers(dns))
+	options = append(slices.Concat(options, extra, d.config.DialOptions), grpc.WithResolvers(dns))
 	conn, err := grpc.NewClient(addr, options...)
 	// Match the text, because gRPC exports no error value for this case.
 	if err != nil && strings.Contains(err.Error(), "require transport level security") {
@@ -90,19 +89,19 @@ func (c *Client) dialWith(addr string, dns *lookup, extra ...grpc.DialOption) (*
 
 // openSession connects to a node and performs the handshake. On success the caller owns the
 // session, on which only the Hello message has been sent.
-func (c *Client) openSession(ctx context.Context, addr string, id *identity, hello *kvoncev1.Hello) (*session, error) {
-	ctx, release := c.config.timing.withHandshakeTimeout(ctx, c.config.timing.welcome)
+func (d *driver) openSession(ctx context.Context, addr string, id *identity, hello *kvoncev1.Hello) (*session, error) {
+	ctx, release := d.config.timing.withHandshakeTimeout(ctx, d.config.timing.welcome)
 	defer release()
-	conn, err := c.sessionConns.acquire(addr)
+	conn, err := d.sessionConns.acquire(addr)
 	if err != nil {
 		return nil, err
 	}
-	streamCtx, cancel := context.WithCancel(c.ctx)
-	s := &session{client: c, conn: conn, cancel: cancel, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	streamCtx, cancel := context.WithCancel(d.ctx)
+	s := &session{driver: d, conn: conn, cancel: cancel, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	// The stream outlives ctx, which may cancel it only during the handshake.
 	detach := context.AfterFunc(ctx, cancel)
 	s.welcome, err = s.handshake(streamCtx, hello)
-	err = c.checkReferral(addr, hello, s.welcome, err)
+	err = d.checkReferral(addr, hello, s.welcome, err)
 	detached := detach()
 	if err == nil && !detached {
 		err = context.Cause(ctx)
@@ -168,8 +167,8 @@ func (s *session) discard() {
 
 // start starts the session's sender and receiver goroutines.
 func (s *session) start() {
-	s.client.goroutines.Go(s.send)
-	s.client.goroutines.Go(s.receive)
+	s.driver.goroutines.Go(s.send)
+	s.driver.goroutines.Go(s.receive)
 }
 
 // send sends frames until the stream is retired or the stream ends.
@@ -177,7 +176,7 @@ func (s *session) send() {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		requests, next := s.collect()
+		requests, next := s.driver.collect(s.stream)
 		if len(requests) > 0 {
 			if !s.transmit(requests) {
 				return
@@ -204,8 +203,8 @@ func (s *session) send() {
 // transmit writes pending changes to the journal and then sends a frame. It reports whether the
 // session can send more frames.
 func (s *session) transmit(requests []*kvoncev1.Request) bool {
-	if err := s.client.persist(requests); err != nil {
-		s.journalFailed(requests, err)
+	if err := s.driver.persist(requests); err != nil {
+		s.driver.journalFailed(s.stream, requests, err)
 		return false
 	}
 	if err := s.rpc.Send(&kvoncev1.SessionRequest{Requests: requests}); err != nil {
@@ -215,32 +214,13 @@ func (s *session) transmit(requests []*kvoncev1.Request) bool {
 	return true
 }
 
-func (s *session) collect() ([]*kvoncev1.Request, time.Time) {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	if s.stream.retired {
-		return nil, time.Time{}
-	}
-	requests := s.client.engine.collect(s.stream, time.Now())
-	return requests, s.client.engine.next(s.stream)
-}
-
 // receive handles responses until the stream closes, and then treats the attempts still in flight
 // as lost.
 func (s *session) receive() {
 	defer close(s.done)
 	defer s.discard()
 	err := s.receiveAll()
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	if !s.stream.retired {
-		s.client.engine.connErr = err
-		s.stream.failure = cmp.Or(s.stream.failure, connUnusable)
-		s.client.engine.endpoints.markFailed(s.stream.addr, time.Now())
-		s.client.config.Log.Debug("stream closed", "endpoint", s.stream.addr, "node", s.stream.node, "err", err)
-	}
-	s.client.engine.drop(s.stream, time.Now())
-	s.client.wakeLocked()
+	s.driver.dropStream(s.stream, err)
 }
 
 func (s *session) receiveAll() error {
@@ -249,44 +229,21 @@ func (s *session) receiveAll() error {
 		if err != nil {
 			return err
 		}
-		drained := s.handleResponses(frame.GetResponses())
+		drained := s.driver.handleResponses(s.stream, frame.GetResponses())
 		if drained {
 			s.cancel()
 		}
 	}
 }
 
-// handleResponses passes a frame's responses to the engine. It reports whether the stream is
-// retired and fully drained, so that it can be closed.
-func (s *session) handleResponses(responses []*kvoncev1.Response) bool {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	engine := s.client.engine
-	now := time.Now()
-	previousID := engine.id
-	wasIdle := engine.idle(s.stream)
-	for _, r := range responses {
-		engine.receive(s.stream, r, now)
-	}
-	// Avoid waking a sender that has nothing to do.
-	stillIdle := wasIdle && engine.idle(s.stream) && engine.id == previousID
-	if !stillIdle {
-		s.client.wakeLocked()
-	}
-	return s.stream.retired && len(s.stream.pending) == 0
-}
-
 // drain closes a retired session once its last response has arrived, or after limit. It does not
 // block.
 func (s *session) drain(limit time.Duration) {
-	s.client.mu.Lock()
-	idle := len(s.stream.pending) == 0
-	s.client.mu.Unlock()
-	if idle {
+	if !s.driver.awaitsResponses(s.stream) {
 		s.cancel()
 		return
 	}
-	s.client.goroutines.Go(func() {
+	s.driver.goroutines.Go(func() {
 		timer := time.NewTimer(limit)
 		defer timer.Stop()
 		select {
@@ -295,46 +252,4 @@ func (s *session) drain(limit time.Duration) {
 		case <-s.done:
 		}
 	})
-}
-
-// checkUnresponsive records the session's progress, and reports whether its node has stopped
-// responding.
-func (s *session) checkUnresponsive(now time.Time) bool {
-	if !s.checkOverdue(now) {
-		return false
-	}
-	timing := &s.client.config.timing
-	allowance := turnsPerRequest * timing.lagSince(now)
-
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	if !s.stream.unresponsive(timing, now.Add(-allowance)) {
-		return false
-	}
-	s.stream.countTimeout()
-	s.stream.failure = nodeSilent
-	return true
-}
-
-// checkOverdue records the session's progress, and reports whether its responses are overdue.
-func (s *session) checkOverdue(now time.Time) bool {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	received := s.conn.received.Load()
-	s.stream.noteReceived(received-s.received, now)
-	s.received = received
-	return s.stream.unresponsive(&s.client.config.timing, now)
-}
-
-// retireIfTooSlow moves a client with a short TTL to another node early. The stream is not closed,
-// so a late response still counts.
-func (s *session) retireIfTooSlow(now time.Time) {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	if s.stream.endangersLifetime(now) {
-		s.client.engine.endpoints.markFailed(s.stream.addr, now)
-		s.stream.countTimeout()
-		s.stream.failure = nodeSilent
-		s.stream.retire()
-	}
 }

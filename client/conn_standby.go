@@ -34,24 +34,17 @@ func newStandbyDialer() *standbyDialer {
 	return &standbyDialer{due: time.Now().Add(standbyDelay.Delay(0))}
 }
 
-func (d *standbyDialer) dialIfDue(c *Client, now time.Time) {
-	if now.Before(d.due) {
+func (s *standbyDialer) dialIfDue(d *driver, now time.Time) {
+	if now.Before(s.due) || d.isInCrowd(now) {
 		return
 	}
-	c.mu.Lock()
-	round := c.engine.dials
-	inCrowd := c.engine.isInCrowd(now)
-	c.mu.Unlock()
-	if inCrowd {
-		return
-	}
-	missing := c.sessionConns.dialMissingStandbys(round)
+	missing := d.sessionConns.dialMissingStandbys(d.dialRound())
 	if missing {
-		d.incomplete++
+		s.incomplete++
 	} else {
-		d.incomplete = 0
+		s.incomplete = 0
 	}
-	d.due = now.Add(standbyDelay.Delay(d.incomplete - 1))
+	s.due = now.Add(standbyDelay.Delay(s.incomplete - 1))
 }
 
 // dialMissingStandbys reports whether any standby address had no connection. It does not wait.

@@ -17,7 +17,7 @@ import (
 
 // asIfEncrypted gives a new client the standby addresses that it would have with TLS.
 func asIfEncrypted(c *Client) *Client {
-	c.sessionConns.standby = standbyAddrs(&config{TLS: &tls.Config{}}, c.engine.endpoints)
+	c.driver.sessionConns.standby = standbyAddrs(&config{TLS: &tls.Config{}}, c.driver.engine.endpoints)
 	return c
 }
 
@@ -30,7 +30,7 @@ func TestLeaderChangeNeedsNoHandshake(t *testing.T) {
 		}
 		ports := &busyPorts{dial: n.dial}
 		c := asIfEncrypted(n.open(WithEndpoints(addrs...)))
-		ports.option()(&c.config)
+		ports.option()(c.config)
 		require.NoError(t, c.put(testCtx(t), "k"))
 		time.Sleep(17 * time.Minute)
 		require.EqualValues(t, 3, ports.open.Load())
@@ -108,7 +108,7 @@ func TestClosingADeadStandbyKeepsItsReplacement(t *testing.T) {
 		require.NoError(t, c.put(testCtx(t), "k"))
 		time.Sleep(time.Minute)
 
-		pool := c.sessionConns
+		pool := c.driver.sessionConns
 		pool.mu.Lock()
 		standbys := pool.availableLocked(f.nodes[1].addr)
 		for _, conn := range standbys {

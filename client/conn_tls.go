@@ -16,12 +16,12 @@ import (
 	"github.com/kvonce/kvonce/internal/wire/secure"
 )
 
-func (c *Client) encryption() credentials.TransportCredentials {
-	if c.config.TLS == nil {
+func (d *driver) encryption() credentials.TransportCredentials {
+	if d.config.TLS == nil {
 		return insecure.NewCredentials()
 	}
-	config := c.config.TLS.Clone()
-	creds := &tlsCredentials{client: c}
+	config := d.config.TLS.Clone()
+	creds := &tlsCredentials{driver: d}
 	if get := config.GetClientCertificate; get != nil {
 		config.GetClientCertificate = func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			certificate, err := get(r)
@@ -39,7 +39,7 @@ func (c *Client) encryption() credentials.TransportCredentials {
 // permanent, because the certificate may be renewed.
 type tlsCredentials struct {
 	credentials.TransportCredentials
-	client *Client
+	driver *driver
 	// presented is the client certificate that was last selected, or nil if that is unknown.
 	presented atomic.Pointer[tls.Certificate]
 }
@@ -56,7 +56,7 @@ func (t *tlsCredentials) ClientHandshake(
 }
 
 // Clone implements credentials.TransportCredentials.
-func (t *tlsCredentials) Clone() credentials.TransportCredentials { return t.client.encryption() }
+func (t *tlsCredentials) Clone() credentials.TransportCredentials { return t.driver.encryption() }
 
 func (t *tlsCredentials) describeCertificate() string {
 	if pair := t.presented.Load(); pair != nil && len(pair.Certificate) > 0 {
@@ -86,7 +86,7 @@ type tlsConn struct {
 func (c *tlsConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if bytes.HasSuffix(b[:n], tooManyPings) {
-		c.creds.client.pingsForbidden.Store(true)
+		c.creds.driver.pingsForbidden.Store(true)
 	}
 	if err == nil {
 		c.established.Store(true)
@@ -95,7 +95,7 @@ func (c *tlsConn) Read(b []byte) (int, error) {
 	_, alert, _ := strings.Cut(err.Error(), "remote error: tls:")
 	if strings.Contains(alert, "certificate") {
 		err = fmt.Errorf("the node rejected the client certificate %s: %w", c.creds.describeCertificate(), err)
-		c.creds.client.engine.log.Warn(secure.CertificateWarning, "endpoint", c.addr, "err", err)
+		c.creds.driver.engine.log.Warn(secure.CertificateWarning, "endpoint", c.addr, "err", err)
 	}
 	return n, err
 }

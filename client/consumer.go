@@ -6,15 +6,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-// maxResends limits how often an inbox call is resent as a new request after its response was lost.
-const maxResends = 8
 
 // Consumer deduplicates messages from an at-least-once queue. It records each message key in the
 // cluster's inbox atomically with the message's transaction, so any process can detect a redelivery
@@ -133,7 +129,7 @@ func RecordFailed() RecordOption { return func(r *record) { r.failed = true } }
 // call sends an inbox call for a message, and reports the result to the log and the observer.
 func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.InboxCall) (inboxResponse, error) {
 	return c.callWith(ctx, op, m, func() (inboxResponse, *Error) {
-		return c.submit(ctx, c.newCall(op, []byte(m.Key), k))
+		return c.submit(ctx, c.newCommand(op, []byte(m.Key), k), nil)
 	})
 }
 
@@ -150,17 +146,6 @@ func (c *Consumer) callWith(
 		c.attach(ctx, m, resp.payloadLimit())
 	}
 	return resp, err
-}
-
-func (c *Consumer) newCall(op string, key []byte, k *kvoncev1.InboxCall) *call {
-	k.Consumer, k.MessageKey = []byte(c.name), key
-	return c.newCommand(op, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: k}})
-}
-
-func (c *Consumer) newCommand(op string, pb *kvoncev1.Command) *call {
-	// The client reads a begin call again, and a dial option may add an interceptor that reads any.
-	opaque := pb.GetInbox().GetBegin() == nil && len(c.client.config.DialOptions) == 0
-	return newCommand(kindWrite, command{Op: op, Opaque: opaque, Proto: pb})
 }
 
 // conclude reports the response to a message's call, or the failure of its request, and returns the
@@ -207,40 +192,22 @@ func (c *Consumer) attach(ctx context.Context, m *Message, limit int) {
 	}
 }
 
-// submit sends an inbox call and waits until the cluster responds or ctx is done. If the response
-// is permanently lost, for example because the registration expired, submit resends the command as
-// a new request. That is safe because the cluster deduplicates by message key.
-func (c *Consumer) submit(ctx context.Context, x *call) (inboxResponse, *Error) {
-	for resends := 0; ; resends++ {
-		r, err := c.client.do(ctx, x)
-		if err == nil {
-			return inboxResponse{Response: r, Node: x.node, Sent: x.sent, Lost: x.lost}, nil
-		}
-		resend := err.Outcome != NotApplied && isResponseLost(err.Code) && resends < maxResends && ctx.Err() == nil
-		if x.lost != nil || err.Outcome == Applied { // a request may have run, but its result is lost
-			err.Outcome = Unknown
-		}
-		if resend {
-			x = x.newResend()
-			continue
-		}
-		if x.command.GetInbox().GetBegin() != nil {
-			c.client.disown(x)
-		}
-		if err.Outcome == NotApplied {
-			return inboxResponse{}, err
-		}
-		return inboxResponse{Lost: cmp.Or(x.lost, x)}, err
-	}
+// newCommand returns the command for one message's call.
+func (c *Consumer) newCommand(op string, key []byte, k *kvoncev1.InboxCall) command {
+	k.Consumer = []byte(c.name)
+	k.MessageKey = key
+	return c.commandOf(op, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: k}})
 }
 
-// isResponseLost reports whether a code means that the request may have run and its response cannot
-// be retrieved.
-func isResponseLost(code Code) bool {
-	switch code {
-	case convert.Code(kvoncev1.Code_ANSWER_GONE), convert.Code(kvoncev1.Code_STALE_SEQUENCE), convert.Code(kvoncev1.Code_UNKNOWN_CLIENT),
-		convert.Code(kvoncev1.Code_CLIENT_EXPIRED):
-		return true
-	}
-	return false
+func (c *Consumer) commandOf(op string, pb *kvoncev1.Command) command {
+	// The driver reads a begin call again, and a dial option may add an interceptor that reads any.
+	opaque := pb.GetInbox().GetBegin() == nil && len(c.client.config.DialOptions) == 0
+	return command{Op: op, Opaque: opaque, Proto: pb}
+}
+
+// submit sends an inbox command, and waits until the cluster responds or ctx is done. The earlier
+// request, which may be nil, may already have done the command's work.
+func (c *Consumer) submit(ctx context.Context, cmd command, earlier *lostRequest) (inboxResponse, *Error) {
+	r, err := c.client.driver.WriteKeyed(ctx, cmd, earlier)
+	return inboxResponse(r), err
 }

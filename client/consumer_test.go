@@ -218,9 +218,9 @@ func TestBeginThatWasNeverQueuedSendsNothing(t *testing.T) {
 }
 
 func (c *Client) isClosing() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.engine.closing
+	c.driver.mu.Lock()
+	defer c.driver.mu.Unlock()
+	return c.driver.engine.closing
 }
 
 // A grant that arrives after its caller stopped waiting is released, even while the client is
@@ -373,9 +373,9 @@ func TestRefusedResendLeavesOutcomeUnknown(t *testing.T) {
 // A client that has stopped because its journal is outdated also rejects inbox calls.
 func TestStoppedClientRejectsInboxCalls(t *testing.T) {
 	k := newFakeCluster(t, 1).open()
-	k.mu.Lock()
-	k.engine.stop(convert.Code(kvoncev1.Code_STALE_SEQUENCE), outdatedMessage)
-	k.mu.Unlock()
+	k.driver.mu.Lock()
+	k.driver.engine.stop(convert.Code(kvoncev1.Code_STALE_SEQUENCE), outdatedMessage)
+	k.driver.mu.Unlock()
 	_, err := k.Consumer("payments").Process(testCtx(t), payment, nil)
 	require.ErrorIs(t, err, ErrJournalOutdated)
 	require.Equal(t, NotApplied, OutcomeOf(err))

@@ -110,7 +110,7 @@ func (x Inbox) Redrive(ctx context.Context, d DeadLetter, newKey, requestKey str
 	if err != nil {
 		return Redriven{}, err
 	}
-	resp, failure := x.client.Consumer(d.Consumer).submit(ctx, newCommand(kindWrite, cmd))
+	resp, failure := x.client.Consumer(d.Consumer).submit(ctx, cmd, nil)
 	if failure != nil {
 		return Redriven{}, failure
 	}

@@ -18,11 +18,11 @@ import (
 const maxReissues = 8
 
 // engine is the client's protocol state machine. It holds the identity, the queued calls and the
-// requests in flight. Callers and the sender and receiver goroutines drive it while holding the
-// client's mutex. It does no I/O, starts no goroutines and takes the time as an argument, so tests
+// requests in flight. Callers and the sender and receiver goroutines drive it through the
+// driver, which holds its mutex. It does no I/O, starts no goroutines and takes the time as an argument, so tests
 // can simulate long histories quickly.
 //
-// Client.mu guards every field except config, log, lookups and drained. It also guards the calls,
+// driver.mu guards every field except config, log, lookups and drained. It also guards the calls,
 // streams, identities and endpoints that the engine refers to.
 type engine struct {
 	config    *config
@@ -113,6 +113,9 @@ func newEngine(c *config) *engine {
 		drained:   make(chan struct{}),
 	}
 }
+
+const ephemeralWithJournal = "a client with a journal cannot write ephemeral keys, because its registration " +
+	"outlives the process; use a second client without a journal"
 
 // add queues a new call, or returns an error if the client cannot accept it.
 func (e *engine) add(c *call) *Error {
@@ -453,29 +456,6 @@ func (e *engine) touchInterval() time.Duration {
 		return e.id.ttl() / 6
 	}
 	return e.id.ttl() / 3
-}
-
-// close fails all unsent calls, except the releases of disowned grants, and makes the engine reject
-// new ones.
-func (e *engine) close() {
-	e.closing = true
-	e.eager = false
-	releases := e.takeUnsentReleases()
-	e.failUnsent(CodeClosed, "")
-	for _, release := range releases {
-		release.enqueue(&e.writes)
-	}
-	e.updateLifecycle()
-}
-
-// failUnsent fails all calls that have not been sent yet.
-func (e *engine) failUnsent(code Code, message string) {
-	for _, queue := range []*sendQueue{&e.writes, &e.others} {
-		for queue.Len() > 0 {
-			c := callAt(queue.Front())
-			e.finish(c, nil, c.fail(code, NotApplied, message), 0)
-		}
-	}
 }
 
 // responseCache retains responses for UnknownError.Wait, oldest first.

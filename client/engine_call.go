@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -31,7 +30,7 @@ const frameOverhead = 96
 // call is one request made by the application, or a registration or close request made by the
 // client itself. DESIGN.md has a diagram of its states.
 //
-// Once the call is queued, the engine owns it under Client.mu until its done channel is closed.
+// Once the call is queued, the engine owns it under driver.mu until its done channel is closed.
 // The result of an abandoned call needs that lock even afterwards, because responseCache may evict
 // the response.
 type call struct {
@@ -43,6 +42,8 @@ type call struct {
 	conditional bool
 	// refreshes reports that the call is a single refresh, for which a missing key is an error.
 	refreshes bool
+	// importsItems reports that the call is part of an import into the inbox.
+	importsItems bool
 	// releasesGrant reports that the engine made the call, to release a disowned grant.
 	releasesGrant bool
 	// sheddable reports that newer calls may overtake this kind of request under overload.
@@ -81,9 +82,9 @@ type call struct {
 	decision *kvoncev1.Response
 	// sent is the time at which the first attempt was sent, or zero if no attempt has been sent.
 	sent time.Time
-	// lost, if not nil, is an earlier request that may have done this call's work, and cluster is
-	// the only cluster incarnation that the call may then be sent to.
-	lost    *call
+	// lost, if not nil, is an earlier request that may have done this call's work.
+	lost *lostRequest
+	// cluster, if not nil, is the ID of the only cluster that the call may be sent to.
 	cluster []byte
 
 	// The next four fields record how callers gave up. They are set only on writes, and are never
@@ -138,6 +139,8 @@ func newCommand(k kind, cmd command) *call {
 	c.conditional = cmd.Conditional
 	c.refreshes = cmd.Refreshes
 	c.fences = cmd.Fences
+	c.cluster = cmd.Cluster
+	c.importsItems = cmd.Proto.GetImportItems() != nil
 	c.sheddable = isSheddable(cmd.Proto)
 	if k == kindWrite {
 		c.salt = newSalt()
@@ -165,64 +168,23 @@ func newRead(op string, r *kvoncev1.Read) *call {
 	c := newCall(kindRead, op)
 	c.read = r
 	c.sheddable = true
+	c.importsItems = r.GetInbox().GetCheckImport() != nil
 	c.size += r.SizeVT()
 	return c
 }
 
-// newResend returns a new call that repeats the command of c, whose response was lost.
-func (c *call) newResend() *call {
-	return newCommand(c.kind, command{Op: c.op, Proto: c.command}).after(c)
-}
-
-// after marks c as repeating work of a request whose response was lost, unless that request is nil.
-// It binds c to the same cluster. Use it only for commands that are deduplicated by their own key
-// (G10).
-func (c *call) after(lost *call) *call {
-	if lost != nil {
-		c.lost = lost
-		c.sent = lost.sent
-		c.cluster = lost.identity.incarnation
+// sizeLimit lets an import exceed MaxRequestBytes, because a stored result can have twice that size.
+func (c *call) sizeLimit() int {
+	if c.importsItems {
+		return 3 * MaxRequestBytes
 	}
-	return c
+	return MaxRequestBytes
 }
 
-// result converts a finished call's response or error into the values returned to its caller,
-// either directly or from UnknownError.Wait.
+// result converts a finished call's response or error into the values returned to its caller.
 func (c *call) result(r *kvoncev1.Response, err *Error) (Result, error) {
-	if err != nil && (c.conditional || c.refreshes) {
-		return Result{}, withUnknownCondition(err)
-	}
-	if err != nil {
-		return Result{}, err
-	}
-	result := convert.Result(c.node, r)
-	lockChecks := min(c.fences, len(result.Ops))
-	result.Ops = result.Ops[lockChecks:]
-	if len(result.Ops) == 0 {
-		result.Ops = nil
-	}
-	switch {
-	case c.conditional && !result.Succeeded:
-		err = c.fail(CodeCompareFailed, NotApplied, "the condition is not met")
-	case c.refreshes && firstOp(result).Number == 0:
-		err = c.fail(CodeNotFound, NotApplied, "the key does not exist or has expired")
-	default:
-		return result, nil
-	}
-	err.Meta = result.Meta
-	return result, err
-}
-
-// withUnknownCondition corrects the error of a conditional write that ran, and whose response is
-// gone. Only the response shows whether the condition was met. Any other error stays as it is.
-func withUnknownCondition(err *Error) *Error {
-	if err.Outcome != Applied {
-		return err
-	}
-	unknown := *err
-	unknown.Outcome, unknown.Cause = Unknown, ErrAnswerGone
-	unknown.Message += "; the write ran, but whether its condition was met is not known, so check the data"
-	return &unknown
+	cmd := command{Op: c.op, Conditional: c.conditional, Refreshes: c.refreshes, Fences: c.fences}
+	return cmd.Result(reply{Response: r, Node: c.node}, err)
 }
 
 // storedBytes estimates how many bytes the cluster uses to store the call's response.

@@ -10,7 +10,7 @@ import (
 )
 
 // frame collects the requests that can be sent on a stream now, as one gRPC message. It exists only
-// during one call of engine.collect, under Client.mu.
+// during one call of engine.collect, under driver.mu.
 type frame struct {
 	engine   *engine
 	stream   *stream

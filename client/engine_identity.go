@@ -14,7 +14,7 @@ const (
 )
 
 // identity is the client-side state of a registration: everything needed to keep sending requests
-// under one client ID. Client.mu guards it. The ID, secret, incarnation and TTL never change.
+// under one client ID. driver.mu guards it. The ID, secret, incarnation and TTL never change.
 type identity struct {
 	id          uint64
 	secret      []byte

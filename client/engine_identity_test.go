@@ -224,9 +224,9 @@ func TestOrderedClientKeepsWriteOrderAfterExpiry(t *testing.T) {
 				}
 			})
 			require.Eventually(t, func() bool {
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				return c.engine.open == i+1 && (i >= 6 || len(f.requests(isWrite)) == i+1)
+				c.driver.mu.Lock()
+				defer c.driver.mu.Unlock()
+				return c.driver.engine.open == i+1 && (i >= 6 || len(f.requests(isWrite)) == i+1)
 			}, testTimeout, time.Millisecond)
 		}
 		f.registry.expire()
@@ -400,7 +400,7 @@ func TestOrderedClientKeepsWriteOrderUnderFaults(t *testing.T) {
 
 // queued returns a counter that increases with each write that the client accepts.
 func (c *Client) queued() uint64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.engine.id.window.next() + uint64(c.engine.writes.Len())
+	c.driver.mu.Lock()
+	defer c.driver.mu.Unlock()
+	return c.driver.engine.id.window.next() + uint64(c.driver.engine.writes.Len())
 }

@@ -59,7 +59,7 @@ func (c *call) setDeadline(config *config, deadline, now time.Time) {
 	}
 }
 
-// load describes how one stream's node copes with the calls of one sendQueue. Client.mu guards it.
+// load describes how one stream's node copes with the calls of one sendQueue. driver.mu guards it.
 type load struct {
 	// inFlight counts the stream's pending attempts of those calls.
 	inFlight int
@@ -182,7 +182,7 @@ func (l *load) admits(c *call, now time.Time) bool {
 	return distant || l.inFlight < minInFlight || c.deadline.Sub(now) > l.withHeadroom(l.expectedLatency())
 }
 
-// sendQueue holds unsent calls, oldest first. Client.mu guards it.
+// sendQueue holds unsent calls, oldest first. driver.mu guards it.
 type sendQueue struct {
 	list.List
 	// The calls up to and including passed have lost their turn. It is nil if none has.

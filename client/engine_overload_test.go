@@ -161,7 +161,13 @@ func modelPut() *call  { return modelPutOf(kindWrite) }
 func modelRead() *call { return newRead("get", &kvoncev1.Read{}) }
 
 func modelInbox(k *kvoncev1.InboxCall) func() *call {
-	return func() *call { return (&Consumer{client: &Client{}}).newCall("inbox", nil, k) }
+	return modelWrite(&kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: k}})
+}
+
+func modelWrite(pb *kvoncev1.Command) func() *call {
+	return func() *call {
+		return newCommand(kindWrite, command{Proto: pb, Opaque: pb.GetInbox().GetBegin() == nil})
+	}
 }
 
 func modelProcess(entity string) *kvoncev1.Process {
@@ -175,7 +181,8 @@ func modelBegin(entity string) func() *call {
 
 func modelBatch(entity string) func() *call {
 	messages := []*kvoncev1.BatchMessage{{Process: modelProcess("")}, {Process: modelProcess(entity)}}
-	return func() *call { return (&Consumer{client: &Client{}}).newBatch("process", messages) }
+	batch := &kvoncev1.ProcessBatch{Messages: messages}
+	return modelWrite(&kvoncev1.Command{Kind: &kvoncev1.Command_ProcessBatch{ProcessBatch: batch}})
 }
 
 func TestOverloadKeepsMostOfTheCapacity(t *testing.T) {
@@ -229,7 +236,7 @@ func TestOverloadKeepsTheOrderOfOrderedAndLockClients(t *testing.T) {
 }
 
 func TestOverloadNeitherReordersNorStarvesProtectedCalls(t *testing.T) {
-	resend := func() *call { return modelBegin("")().after(&call{identity: &identity{}}) }
+	resend := func() *call { return modelBegin("")().after(&lostRequest{}) }
 	inSecond := func(newCall func() *call) callFlow { return callFlow{newCall: newCall, timeout: time.Second} }
 	for name, protected := range map[string]callFlow{
 		"no deadline":      {newCall: modelPut},

@@ -11,7 +11,7 @@ import (
 type resendQueue struct {
 	ordered   bool
 	notBefore time.Time // end of the latest backoff; ordered clients only
-	// calls is the heap. For each element, calls[i].index == i. Client.mu guards the queue.
+	// calls is the heap. For each element, calls[i].index == i. driver.mu guards the queue.
 	calls []*call
 }
 

@@ -30,7 +30,7 @@ const (
 )
 
 // stream is the engine's state for one gRPC stream, including the attempts in flight on it.
-// Client.mu guards it, except that addr, node, identity, welcomeTime, forwards and retiredCh do not
+// driver.mu guards it, except that addr, node, identity, welcomeTime, forwards and retiredCh do not
 // change after the handshake.
 type stream struct {
 	addr, node string

@@ -2,15 +2,9 @@ package client
 
 import (
 	"errors"
-	"slices"
-
-	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 var errEphemeralTTL = errors.New("an ephemeral key cannot have a TTL; it lasts as long as its client (see WithTTL)")
-
-const ephemeralWithJournal = "a client with a journal cannot write ephemeral keys, because its registration " +
-	"outlives the process; use a second client without a journal"
 
 type ephemeralOption struct{}
 
@@ -29,16 +23,3 @@ func (ephemeralOption) applyPut(p *putRequest) error { p.ephemeral = true; retur
 // Ephemeral keys cannot be combined with [TTL], [WithJournal], [Client.Unregistered] or a message's
 // transaction.
 func Ephemeral() PutOption { return ephemeralOption{} }
-
-// wroteEphemeral reports whether a command writes an ephemeral key. For a transaction, the
-// succeeded argument selects the branch to check.
-func wroteEphemeral(c *kvoncev1.Command, succeeded bool) bool {
-	if !succeeded {
-		return hasEphemeralOp(c.GetTxn().GetElseOps())
-	}
-	return c.GetPutEphemeral() != nil || hasEphemeralOp(c.GetTxn().GetThenOps())
-}
-
-func hasEphemeralOp(ops []*kvoncev1.Op) bool {
-	return slices.ContainsFunc(ops, func(o *kvoncev1.Op) bool { return o.GetPutEphemeral() != nil || o.GetJoinLock() != nil })
-}

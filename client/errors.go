@@ -1,9 +1,6 @@
 package client
 
 import (
-	"cmp"
-	"fmt"
-
 	"github.com/kvonce/kvonce/client/internal/journal"
 	"github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -97,10 +94,5 @@ var (
 	// applied. Its outcome is [Unknown]. Do not repeat the write; call [Client.Recall].
 	ErrLabelUsed = codes.Sentinel("ErrLabelUsed", "label is already used for a different command")
 )
-
-// clusterCode maps a gRPC status code from the Cluster service to a Code.
-func clusterCode(status fmt.Stringer) Code {
-	return cmp.Or(Code(codes.OfGRPC(status.String()).Name), CodeUnavailable)
-}
 
 func statusCode(s kvoncev1.InboxResult_Status) Code { return Code(s.String()) }

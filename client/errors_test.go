@@ -107,9 +107,3 @@ func TestErrorText(t *testing.T) {
 	require.NotErrorIs(t, err, ErrNotFound)
 	require.EqualError(t, &Error{Op: "get", Code: CodeNotFound, Outcome: NotApplied}, "get: NOT_FOUND (outcome not_applied)")
 }
-
-// A nil error pointer must convert to a nil error interface.
-func TestNilErrorPointersConvertToNil(t *testing.T) {
-	require.NoError(t, asError(nil))
-	require.NoError(t, asUnresolved(nil))
-}

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"sync"
@@ -90,7 +91,9 @@ func (c *Consumer) begin(ctx context.Context, m *Message, alone bool) (inboxResp
 	if c.invalid != nil { // a configuration error: the message must be redelivered
 		return inboxResponse{}, invalidOption("begin", c.invalid.Error())
 	}
-	begin := &kvoncev1.Begin{Delivery: c.deliveryOf(m), Owner: random(ownerBytes), LeaseMs: c.lease,
+	owner := make([]byte, ownerBytes)
+	_, _ = rand.Read(owner) // documented never to fail
+	begin := &kvoncev1.Begin{Delivery: c.deliveryOf(m), Owner: owner, LeaseMs: c.lease,
 		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}
 	return c.callShared(ctx, c.combiners.begin, m, &kvoncev1.BatchMessage{Begin: begin})
 }

@@ -74,7 +74,7 @@ func (t *task) handle(ctx context.Context, h Handler) disposition {
 	d := t.attemptUntilCurrent(ctx, h)
 	waitingSince := time.Now()
 	for polls := 0; t.waitsForHolder(d.err) && time.Since(waitingSince) < maxWaitForHolder; polls++ {
-		t.consumer.client.sleep(ctx, holderBackoff.Delay(polls))
+		t.consumer.client.driver.Sleep(ctx, holderBackoff.Delay(polls))
 		if ctx.Err() != nil {
 			break
 		}
@@ -87,7 +87,7 @@ func (t *task) handle(ctx context.Context, h Handler) disposition {
 func (t *task) attemptUntilCurrent(ctx context.Context, h Handler) disposition {
 	d := t.attempt(ctx, h)
 	for d.rerun {
-		t.consumer.client.sleep(ctx, d.delay)
+		t.consumer.client.driver.Sleep(ctx, d.delay)
 		d = t.attempt(ctx, h)
 	}
 	return d

@@ -187,11 +187,11 @@ func (f *inboxFixture) addUser(name string, grants ...*kvoncev1.Grant) string {
 func TestTaskStopsWhenPermissionIsDenied(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		root := f.connect(WithToken(f.addUser("root", &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})))
-		defer root.shutDown()
+		defer root.driver.Stop()
 		f.Client = f.connect(WithToken(f.addUser("worker",
 			&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Name: []byte("c")},
 			&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte("k")})))
-		defer f.shutDown()
+		defer f.driver.Stop()
 		_, err := root.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
 		require.NoError(t, err)
 

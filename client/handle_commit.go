@@ -32,7 +32,7 @@ func (t *task) complete(ctx context.Context, g *Grant, w *Work) (Receipt, error)
 		logArgs(&t.message, "consumer", t.consumer.name, "err", err)...)
 	defer g.keepAlive()()
 	for t.waitsWithGrant(err) && ctx.Err() == nil {
-		t.consumer.client.sleep(ctx, t.waitDelay(err))
+		t.consumer.client.driver.Sleep(ctx, t.waitDelay(err))
 		r, err = w.commit(ctx, g.complete)
 	}
 	return r, err

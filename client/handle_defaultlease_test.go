@@ -30,7 +30,7 @@ func countingRuns(runs *atomic.Int64, takes time.Duration) Handler {
 // crashWhileHandling leaves a message as a worker with the default options does if it is killed.
 func (f *inboxFixture) crashWhileHandling(name string, m Message) {
 	worker := f.connect()
-	_, err := worker.Consumer(name).Handle(f.t.Context(), m, preceded(worker.shutDown, countMessage))
+	_, err := worker.Consumer(name).Handle(f.t.Context(), m, preceded(worker.driver.Stop, countMessage))
 	require.ErrorIs(f.t, err, ErrClosed)
 }
 

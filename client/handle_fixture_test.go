@@ -54,7 +54,7 @@ func withInbox(t *testing.T, test func(*testing.T, *inboxFixture)) {
 		f.serve()
 		defer f.stopServing()
 		f.Client = f.connect()
-		defer f.shutDown()
+		defer f.driver.Stop()
 		test(t, f)
 	})
 }

@@ -57,9 +57,6 @@ func (x Inbox) newImportTarget(consumer string) *importTarget {
 	return &importTarget{inbox: x, consumer: consumer, demands: map[string]*kvoncev1.ImportCheck_Demand{}}
 }
 
-// fitsAsImport lets an import exceed MaxRequestBytes, because a stored result can have twice that size.
-func (c *call) fitsAsImport() bool { return c.op == transfer.ImportOp && c.size <= 3*MaxRequestBytes }
-
 // Concurrency keeps the leader's two entries in flight full.
 func (t *importTarget) Concurrency() int { return 4 }
 
@@ -140,14 +137,14 @@ func (t *importTarget) Insert(ctx context.Context, items []transfer.Item) ([]tra
 		cmd := command{Op: transfer.ImportOp, Opaque: len(c.config.DialOptions) == 0, Proto: &kvoncev1.Command{
 			Kind: &kvoncev1.Command_ImportItems{ImportItems: &kvoncev1.ImportItems{Consumer: []byte(t.consumer), Items: items}}}}
 		for {
-			r, err := c.do(ctx, newCommand(kindUnregistered, cmd))
+			r, err := c.driver.WriteUnregistered(ctx, cmd)
 			if err == nil {
-				return r.GetCommand().GetInbox().GetResult(), nil
+				return r.Response.GetCommand().GetInbox().GetResult(), nil
 			}
 			if err.Outcome == NotApplied || ctx.Err() != nil {
 				return nil, err
 			}
-			c.sleep(ctx, c.config.timing.check)
+			c.driver.Sleep(ctx, retryPause)
 		}
 	})
 }

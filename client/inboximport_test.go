@@ -219,16 +219,16 @@ func TestImportAndExportRespectPermissions(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx := t.Context()
 		f.enableAuthentication()
-		defer f.shutDown()
+		defer f.driver.Stop()
 		operator := f.connect(WithToken(f.addUser("operator", &kvoncev1.Grant{Right: kvoncev1.Grant_OPERATE})))
-		defer operator.shutDown()
+		defer operator.driver.Stop()
 		worker := f.connect(WithToken(f.addUser("consumer",
 			&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Beginning: true})))
-		defer worker.shutDown()
+		defer worker.driver.Stop()
 		reader := f.connect(WithToken(f.addUser("reader",
 			&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Beginning: true},
 			&kvoncev1.Grant{Right: kvoncev1.Grant_READ, Space: kvoncev1.Grant_KEYS, Name: []byte("secret")})))
-		defer reader.shutDown()
+		defer reader.driver.Stop()
 		for c, want := range map[*Client]error{operator: nil, worker: ErrNotAllowed} {
 			_, err := c.Inbox().ImportKeys(ctx, "c", []string{"k"}, inboxfile.ImportOptions{})
 			require.ErrorIs(t, err, want)

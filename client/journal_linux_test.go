@@ -109,7 +109,7 @@ func TestWriteCancelledDuringAFailingJournalWriteFinishesOnce(t *testing.T) {
 	require.NoError(t, c.put(testCtx(t), "earlier"))
 
 	stalled, resume := make(chan struct{}), make(chan struct{})
-	go c.journal.Write(func() []journal.Change {
+	go c.driver.journal.Write(func() []journal.Change {
 		close(stalled)
 		<-resume
 		return nil
@@ -120,14 +120,14 @@ func TestWriteCancelledDuringAFailingJournalWriteFinishesOnce(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- c.put(ctx, "k") }()
 	require.Eventually(t, func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.engine.open == 1 && c.engine.writes.Len() == 0
+		c.driver.mu.Lock()
+		defer c.driver.mu.Unlock()
+		return c.driver.engine.open == 1 && c.driver.engine.writes.Len() == 0
 	}, testTimeout, time.Millisecond, "the sender must have taken the write")
 	giveUp()
 	var unknown *UnknownError
 	require.ErrorAs(t, <-ended, &unknown)
-	c.cancelCall(unknown.call)
+	c.driver.cancelCall(unknown.write.call)
 
 	fillDisk(t, path)
 	close(resume)

@@ -19,10 +19,10 @@ import (
 func (c *Client) crash(t testing.TB) {
 	t.Helper()
 	c.closing.Store(true)
-	c.cancel()
-	c.sessionConns.close()
-	c.goroutines.Wait()
-	require.NoError(t, c.journal.Close())
+	c.driver.cancel()
+	c.driver.sessionConns.close()
+	c.driver.goroutines.Wait()
+	require.NoError(t, c.driver.journal.Close())
 	close(c.closed)
 }
 

@@ -22,21 +22,6 @@ type Commands struct {
 	fenced bool
 }
 
-// command is a write request built by a method of Commands.
-type command struct {
-	Op    string
-	Proto *kvoncev1.Command
-	// Conditional makes a failed comparison an error, even if the response is obtained later
-	// through UnknownError.Wait.
-	Conditional bool
-	// Refreshes does the same for the missing key of a single refresh.
-	Refreshes bool
-	// Fences is the number of lock checks that precede the caller's operations.
-	Fences int
-	// Opaque is true if only the node reads the command once it is submitted.
-	Opaque bool
-}
-
 // PutResult is the result of [Commands.Put] and [Commands.CompareAndSwap].
 type PutResult struct {
 	Meta

@@ -32,14 +32,14 @@ func (c *Client) GetPrefix(ctx context.Context, prefix string, options ...ReadOp
 	if o.read.CountOnly {
 		return Page{}, invalidField("get prefix", errCountOnly.Error())
 	}
-	w := c.newLister("get prefix", prefix, PrefixEnd(prefix), o)
-	w.Relists = true
+	spec := o.listingSpec("get prefix", prefix, PrefixEnd(prefix))
+	spec.Relists = true
 	var all Page
-	err := w.run(ctx, func(b WatchBatch) bool {
+	err := c.driver.Watch(ctx, spec, func(b eventBatch) bool {
 		if b.Reset {
-			all = Page{Meta: Meta{Revision: b.Revision, Node: w.node}, Age: Age{AgeKnown: true}}
+			all = Page{Meta: Meta{Revision: b.Revision, Node: b.Node}, Age: Age{AgeKnown: true}}
 		}
-		for page := range o.pagesOf(b, w.node) {
+		for page := range o.pagesOf(b) {
 			all.KeyValues, all.More = append(all.KeyValues, page.KeyValues...), page.More
 		}
 		return o.limit == 0 || uint64(len(all.KeyValues)) < o.limit
@@ -65,10 +65,10 @@ func (o *readOptions) checkConsistent(op, name string) error {
 	return nil
 }
 
-// newLister returns a watch that ends after its listing.
-func (c *Client) newLister(op, start, end string, o *readOptions) *watcher {
-	return &watcher{c: c, Op: op, Start: start, End: end, Heartbeat: defaultWatchHeartbeat,
-		mode: kvoncev1.WatchRequest_LIST_ONLY, KeysOnly: o.keysOnly}
+// listingSpec describes a watch that ends after its listing.
+func (o *readOptions) listingSpec(op, start, end string) watchSpec {
+	return watchSpec{Op: op, Start: start, End: end, Heartbeat: defaultWatchHeartbeat,
+		Mode: kvoncev1.WatchRequest_LIST_ONLY, KeysOnly: o.keysOnly}
 }
 
 // consistentPages implements [Consistent].
@@ -89,9 +89,9 @@ func (c *Client) consistentPages(ctx context.Context, start, end string, o *read
 				return
 			}
 		}
-		w := c.newLister("range", start, end, o)
-		err := w.run(ctx, func(b WatchBatch) bool {
-			for page := range o.pagesOf(b, w.node) {
+		spec := o.listingSpec("range", start, end)
+		err := c.driver.Watch(ctx, spec, func(b eventBatch) bool {
+			for page := range o.pagesOf(b) {
 				if !yield(page, nil) {
 					return false
 				}
@@ -105,14 +105,14 @@ func (c *Client) consistentPages(ctx context.Context, start, end string, o *read
 }
 
 // pagesOf converts part of a listing into at least one page, applying [Limit].
-func (o *readOptions) pagesOf(b WatchBatch, node string) iter.Seq[Page] {
+func (o *readOptions) pagesOf(b eventBatch) iter.Seq[Page] {
 	size := uint64(math.MaxInt)
 	if o.limit > 0 {
 		size = o.limit
 	}
 	return func(yield func(Page) bool) {
 		for rest := b.Events; ; {
-			page := Page{Meta: Meta{Revision: b.Revision, Node: node}, Age: Age{AgeKnown: true}}
+			page := Page{Meta: Meta{Revision: b.Revision, Node: b.Node}, Age: Age{AgeKnown: true}}
 			for _, e := range rest[:min(size, uint64(len(rest)))] {
 				page.KeyValues = append(page.KeyValues, e.KeyValue)
 			}

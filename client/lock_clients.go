@@ -38,7 +38,7 @@ func (c *Client) borrowLockClient(ttl time.Duration) (owner *Client, done func()
 	}
 	lc := pool.byTTL[ttl]
 	if lc == nil {
-		lc = &lockClient{Client: c.openLockClient(ttl)}
+		lc = &lockClient{Client: newClient(c.driver.OpenLockOwner(ttl))}
 		lc.idle = time.AfterFunc(lockClientIdle, func() { c.closeIfUnused(lc) })
 		if pool.byTTL == nil {
 			pool.byTTL = make(map[time.Duration]*lockClient)
@@ -55,23 +55,6 @@ func (c *Client) borrowLockClient(ttl time.Duration) (owner *Client, done func()
 	}
 }
 
-func (c *Client) openLockClient(ttl time.Duration) *Client {
-	config := c.config
-	config.forLocks, config.TTL = true, ttl
-	config.Journal, config.Ordered, config.Eager, config.MaxUnresolved = "", false, false, 0
-	config.Name = config.lockClientName()
-	owner := newClient(c.ctx, config)
-	// Copy all known addresses, because the configured nodes may have been replaced. The locks must
-	// be in the same cluster as the data that they guard.
-	first := c.knownAddrs()[0]
-	c.mu.Lock()
-	owner.engine.endpoints.inherit(c.engine.endpoints, first)
-	owner.engine.incarnation = c.engine.incarnation
-	c.mu.Unlock()
-	owner.goroutines.Go(owner.run)
-	return owner
-}
-
 func (c *Client) closeIfUnused(lc *lockClient) {
 	pool, ttl := &c.locks, lc.config.TTL
 	pool.mu.Lock()
@@ -81,7 +64,7 @@ func (c *Client) closeIfUnused(lc *lockClient) {
 	}
 	pool.mu.Unlock()
 	if unused {
-		ctx, cancel := context.WithTimeout(c.ctx, ttl)
+		ctx, cancel := context.WithTimeout(c.driver.Context(), ttl)
 		defer cancel()
 		_ = lc.Close(ctx) // If Close fails, the registration expires after its TTL.
 	}

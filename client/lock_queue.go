@@ -48,7 +48,7 @@ func (c *Client) joinQueue(ctx context.Context, name string, o lockOptions) (*qu
 		case err.Code == convert.Code(kvoncev1.Code_LOCKS_SUSPENDED) && !o.noWait:
 			remaining := time.Duration(err.Limit) * time.Millisecond
 			c.config.Log.Info("waiting for a lock: locks are suspended after a restore or recovery", "remaining", remaining)
-			if c.sleep(ctx, max(remaining, c.config.timing.check)); ctx.Err() != nil {
+			if c.driver.Sleep(ctx, max(remaining, retryPause)); ctx.Err() != nil {
 				err.Cause = grace.ContextError(ctx)
 				return nil, err
 			}
@@ -61,14 +61,14 @@ func (c *Client) joinQueue(ctx context.Context, name string, o lockOptions) (*qu
 func (c *Client) joinOnce(ctx context.Context, name string, o lockOptions) (*queueEntry, *Error) {
 	join := &kvoncev1.Op{Kind: &kvoncev1.Op_JoinLock{JoinLock: &kvoncev1.JoinLock{Name: []byte(name), Value: o.value, NoWait: o.noWait}}}
 	txn := &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{join}}
-	x := newCommand(kindWrite, command{Op: "lock", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: txn}}})
-	r, err := c.request(ctx, x)
+	write := c.driver.NewWrite(command{Op: "lock", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: txn}}})
+	r, err := write.Run(ctx)
 	if err == nil {
 		return c.newQueueEntry(name, r), nil
 	}
 	failure, _ := errors.AsType[*Error](err)
 	if failure.Outcome != NotApplied {
-		go c.undoJoin(name, &UnknownError{err: failure, client: c, call: x})
+		go c.undoJoin(name, &UnknownError{err: failure, write: write})
 	}
 	failure = withOp("lock", failure)
 	failure.Outcome = NotApplied // the key may exist, but the caller does not hold the lock
@@ -90,33 +90,31 @@ func (c *Client) newQueueEntry(name string, joined Result) *queueEntry {
 // that the attempt may have created. If the key cannot be determined, it remains until the
 // registration ends.
 func (c *Client) undoJoin(name string, join *UnknownError) {
-	ctx, cancel := context.WithTimeout(c.ctx, c.config.TTL)
+	ctx, cancel := context.WithTimeout(c.driver.Context(), c.config.TTL)
 	defer cancel()
 	r, err := join.Cancel(ctx)
 	switch {
 	case err == nil:
 		c.newQueueEntry(name, r).leave()
 	case OutcomeOf(err) != NotApplied:
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.lifetimeLocked(join.call.identity).End("the registration was abandoned to clean up after a failed lock request", nil)
+		join.write.Lifetime().End("the registration was abandoned to clean up after a failed lock request", nil)
 	}
 }
 
 // remove deletes the entry's key. The delete is never sent to a restored cluster, which has no such
 // entry.
 func (e *queueEntry) remove(ctx context.Context) (existed bool, err error) {
-	x := newCommand(kindWrite, command{Op: "unlock", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(e.key, nil)}}})
-	x.cluster = e.lifetime.incarnation
-	r, err := e.owner.request(ctx, x)
-	return firstOp(r).Deleted > 0, err
+	deletion := &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(e.key, nil)}}
+	write := e.owner.driver.NewWrite(command{Op: "unlock", Proto: deletion, Cluster: e.lifetime.ClusterID()})
+	r, err := write.Run(ctx)
+	return firstOp(r).Deleted > 0, publicError(err)
 }
 
 // leave removes the entry when no caller is waiting for the result. If the removal fails, the key
 // would block the lock forever, so leave abandons the whole registration. All other locks that
 // share the registration are then lost too.
 func (e *queueEntry) leave() {
-	ctx, cancel := context.WithTimeout(e.owner.ctx, e.owner.config.TTL)
+	ctx, cancel := context.WithTimeout(e.owner.driver.Context(), e.owner.config.TTL)
 	defer cancel()
 	if _, err := e.remove(ctx); err != nil {
 		e.lifetime.End("the registration was abandoned because another lock could not be released: "+err.Error(), nil)

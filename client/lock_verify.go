@@ -60,7 +60,7 @@ func (l *Lock) monitor() {
 	if deadline, _ := l.verified.state(); !time.Now().Before(deadline) {
 		// The registration may still be renewed. Free the lock as an expiry would, after the same
 		// margin for the holder to stop.
-		l.entry.owner.sleep(l.entry.lifetime, l.ttl()-safeDuration(l.ttl()))
+		l.entry.owner.driver.Sleep(l.entry.lifetime, l.ttl()-safeDuration(l.ttl()))
 		l.entry.leave()
 	}
 }
@@ -69,8 +69,8 @@ func (l *Lock) monitor() {
 // still held.
 func (l *Lock) pause(d time.Duration) bool {
 	deadline, _ := l.verified.state()
-	l.entry.owner.sleep(l.ctx, min(d, time.Until(deadline)))
-	return l.ctx.Err() == nil && l.entry.owner.ctx.Err() == nil
+	l.entry.owner.driver.Sleep(l.ctx, min(d, time.Until(deadline)))
+	return l.ctx.Err() == nil && l.entry.owner.driver.Context().Err() == nil
 }
 
 // verify reads the lock's key, and returns the time until the next read.
@@ -93,14 +93,14 @@ func (l *Lock) verify() time.Duration {
 		}
 		l.verified.set(deadline, err)
 	}
-	return min(authRetryDelay, l.ttl()/10)
+	return min(deniedRetryDelay, l.ttl()/10)
 }
 
 // watchKey watches the lock's key for as long as the lock is held. A watch ends when it is denied,
 // so watchKey starts another: the permission or the token may be back by then.
 func (l *Lock) watchKey() {
 	owner := l.entry.owner
-	for held := true; held; held = l.pause(authRetryDelay) {
+	for held := true; held; held = l.pause(deniedRetryDelay) {
 		for batch, err := range owner.Watch(l.ctx, l.entry.key, WatchWithListing(), watchForHolder) {
 			if err != nil {
 				owner.config.Log.Debug("the watch of a lock ended", "err", err)

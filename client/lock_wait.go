@@ -55,13 +55,17 @@ func (e *queueEntry) awaitPredecessors(ctx context.Context) error {
 	return nil
 }
 
+// deniedRetryDelay is the delay between the reads of a lock while authentication or authorization
+// fails.
+const deniedRetryDelay = time.Second
+
 func isDenied(err error) bool { return hasCodeOf(err, ErrUnauthenticated, ErrNotAllowed) }
 
 // awaitAccess keeps a denied waiter's place for one TTL, in which its token or permission may come
 // back. It returns nil once it has read the queue again.
 func (e *queueEntry) awaitAccess(ctx context.Context, err error) error {
 	for limit := time.Now().Add(e.owner.config.TTL); isDenied(err) && time.Now().Before(limit); {
-		e.owner.sleep(ctx, authRetryDelay)
+		e.owner.driver.Sleep(ctx, deniedRetryDelay)
 		err = e.readPredecessors(ctx)
 	}
 	return err
@@ -73,7 +77,7 @@ func (e *queueEntry) awaitAccess(ctx context.Context, err error) error {
 func (e *queueEntry) watchPredecessors(ctx context.Context) error {
 	start := e.ahead[0]
 	changes := e.owner.Watch(ctx, start, WatchUntil(e.key+"\x00"), WatchAfter(e.revision),
-		WatchCluster(hex.EncodeToString(e.lifetime.incarnation)), WatchHeartbeat(e.owner.config.TTL/4))
+		WatchCluster(hex.EncodeToString(e.lifetime.ClusterID())), WatchHeartbeat(e.owner.config.TTL/4))
 	for batch, err := range changes {
 		if err != nil {
 			return err

@@ -80,14 +80,7 @@ func (e *MessageError) Error() string { return e.err.Error() }
 func (e *MessageError) Unwrap() error { return e.err }
 
 // inboxResponse is the response to an inbox call.
-type inboxResponse struct {
-	Response *kvoncev1.Response
-	Node     string
-	// Sent is when the call's first attempt was sent.
-	Sent time.Time
-	// Lost, if not nil, is a request that may have applied the call, but whose response was lost.
-	Lost *call
-}
+type inboxResponse reply
 
 func (r *inboxResponse) result() *kvoncev1.InboxResult { return r.Response.GetCommand().GetInbox() }
 

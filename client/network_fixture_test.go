@@ -106,10 +106,10 @@ func (noDNS) Scheme() string { return "dns" }
 
 // connectedNode returns the ID of the node that has the client's session.
 func connectedNode(c *Client) string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.engine.stream == nil {
+	c.driver.mu.Lock()
+	defer c.driver.mu.Unlock()
+	if c.driver.engine.stream == nil {
 		return ""
 	}
-	return c.engine.stream.node
+	return c.driver.engine.stream.node
 }

@@ -2,19 +2,13 @@ package client
 
 import (
 	"crypto/tls"
-	"errors"
-	"fmt"
 	"log/slog"
-	"runtime"
 	"time"
-	"unicode/utf8"
 
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
 
 	"github.com/kvonce/kvonce/client/internal/journal"
-	"github.com/kvonce/kvonce/internal/sys/backoff"
-	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
 // Client-side limits. The cluster also enforces limits of its own, which are configured through
@@ -36,8 +30,6 @@ const (
 	// LabelRetention is how long a journal retains a label after its command has been resolved: 7
 	// days of cluster time.
 	LabelRetention = journal.Retention
-
-	maxNameBytes = 256
 )
 
 // DefaultEndpoints are the client addresses of the cluster started by "kvnode local".
@@ -45,59 +37,6 @@ var DefaultEndpoints = []string{"127.0.0.1:4101", "127.0.0.1:4102", "127.0.0.1:4
 
 // Option configures a client in [Open].
 type Option func(*config)
-
-type config struct {
-	Endpoints     []string
-	Name          string
-	NameSet       bool
-	TTL           time.Duration
-	Ordered       bool
-	Pinned        bool
-	Eager         bool
-	FailWhenFull  bool
-	MaxUnresolved int
-	Journal       string
-	TLS           *tls.Config
-	Token         func() (string, error)
-	DialOptions   []grpc.DialOption
-	Log           *slog.Logger
-	Tracer        trace.Tracer // nil disables tracing
-	timing        timing
-	forLocks      bool // an internal client that holds locks; see lockClients
-}
-
-// timing holds the client's internal timeouts and backoff settings.
-type timing struct {
-	welcome    time.Duration // timeout for connecting and completing the handshake
-	stagger    time.Duration // delay before the next endpoint is tried in parallel
-	redirect   time.Duration // how long to wait for the leader if a follower can forward instead
-	silence    time.Duration // timeout for any response while requests are in flight
-	response   time.Duration // timeout for one request; above the node's own 10 s limit
-	drain      time.Duration // how long to wait for the last responses on a retired stream
-	leaderless time.Duration // how long to stay on a node that has no leader
-	check      time.Duration // interval between checks for an unresponsive node
-	probe      time.Duration // timeout for any data on a watch connection after a health check
-	reconnect  backoff.Policy
-	rejected   backoff.Policy
-	maxRetry   time.Duration // upper limit on a retry_after delay, because capacity may be freed sooner
-	// leaderSearch is the delay between attempts to reach the leader while requests are forwarded.
-	leaderSearch backoff.Policy
-	// yield waits for the process's other runnable goroutines. Tests replace it to simulate lag.
-	yield func()
-}
-
-func defaultTiming() timing {
-	return timing{
-		welcome: 2 * time.Second, stagger: staggerDelay, silence: 2 * time.Second,
-		response: 15 * time.Second, drain: time.Second, leaderless: 300 * time.Millisecond, check: 500 * time.Millisecond,
-		probe:     1500 * time.Millisecond,
-		reconnect: backoff.New(30*time.Millisecond, 500*time.Millisecond),
-		rejected:  backoff.New(10*time.Millisecond, 250*time.Millisecond),
-		maxRetry:  10 * time.Second,
-		redirect:  2 * staggerDelay, leaderSearch: backoff.New(time.Second, 30*time.Second),
-		yield: runtime.Gosched,
-	}
-}
 
 // WithEndpoints sets the nodes' client addresses, each a host:port or a comma-separated list. The
 // default is [DefaultEndpoints]. One reachable node is enough: it redirects the client to the
@@ -165,37 +104,18 @@ func WithDialOptions(o ...grpc.DialOption) Option {
 // never logged. A [Consumer] logs message keys.
 func WithLogger(l *slog.Logger) Option { return func(c *config) { c.Log = l } }
 
-// withTiming replaces the client's internal timeouts, for tests.
-func withTiming(t timing) Option { return func(c *config) { c.timing = t } }
-
-func configOf(options []Option) (config, error) {
-	c := config{Endpoints: DefaultEndpoints, timing: defaultTiming()}
+func configOf(options []Option) config {
+	c := defaultConfig()
+	c.Endpoints = DefaultEndpoints
+	c.BeforeWrite = noteWrite
 	for _, o := range options {
 		o(&c)
 	}
-	if !c.NameSet {
-		c.Name = c.defaultName()
-	}
-	if c.Log == nil {
-		c.Log = slog.Default()
-	}
-	var err error
-	if c.Endpoints, err = typed.Endpoints(c.Endpoints...); err != nil {
-		return c, fmt.Errorf("client: endpoint %w", err)
-	}
-	return c, c.check()
+	return c
 }
 
-func (c *config) check() error {
-	switch {
-	case len(c.Endpoints) == 0:
-		return errors.New("client: at least one endpoint is required")
-	case len(c.Name) > maxNameBytes || !utf8.ValidString(c.Name):
-		return fmt.Errorf("client: the name must be valid UTF-8 of at most %d bytes", maxNameBytes)
-	case c.TTL < 0 || (c.TTL > 0 && c.TTL < time.Millisecond):
-		return fmt.Errorf("client: invalid TTL %v: must be 0 or at least 1ms", c.TTL)
-	case c.MaxUnresolved < 0:
-		return fmt.Errorf("client: invalid WithMaxUnresolved value %d: must not be negative", c.MaxUnresolved)
-	}
-	return c.checkToken()
+// WithTracerProvider creates an OpenTelemetry span for each read and write, as a child of the span
+// in its context, and propagates the trace to the nodes. Spans contain no keys or values.
+func WithTracerProvider(p trace.TracerProvider) Option {
+	return func(c *config) { c.Tracer = p.Tracer("github.com/kvonce/kvonce/client") }
 }

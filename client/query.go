@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"math"
 	"slices"
@@ -12,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/kvonce/kvonce/client/internal/grace"
+	wirecodes "github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -19,23 +22,23 @@ import (
 const queryTimeout = 2 * time.Second
 
 // query sends a request of the Cluster service to one node.
-func query[R any](ctx context.Context, c *Client, addr string, request func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
+func query[R any](ctx context.Context, d *driver, addr string, request func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
 	var none R
-	if c.ctx.Err() != nil {
+	if d.ctx.Err() != nil {
 		return none, ErrClosed
 	}
-	conn, err := c.queryConns.acquire(addr)
+	conn, err := d.queryConns.acquire(addr)
 	if err != nil {
 		return none, err
 	}
 	defer conn.finishQuery(ctx)
-	if cluster := c.clusterToProve(addr); cluster != nil {
+	if cluster := d.clusterToProve(addr); cluster != nil {
 		if err := checkMember(ctx, conn, addr, cluster); err != nil {
-			return none, c.engine.lookups.explain(ctx, addr, err)
+			return none, d.engine.lookups.explain(ctx, addr, err)
 		}
 	}
 	r, err := request(ctx, kvoncev1.NewClusterClient(conn))
-	return r, c.engine.lookups.explain(ctx, addr, err)
+	return r, d.engine.lookups.explain(ctx, addr, err)
 }
 
 // finishQuery keeps the connection only for the retry of a query that timed out. Queries are rare, and
@@ -50,27 +53,27 @@ func (conn *pooledConn) finishQuery(ctx context.Context) {
 }
 
 // queryAny queries the nodes, possibly several at a time, until one responds. See firstSuccess.
-func queryAny[R any](ctx context.Context, c *Client, op string, request func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
-	return tryAny(ctx, c, op, func(ctx context.Context, addr string) (R, error) { return query(ctx, c, addr, request) })
+func queryAny[R any](ctx context.Context, d *driver, op string, request func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
+	return tryAny(ctx, d, op, func(ctx context.Context, addr string) (R, error) { return query(ctx, d, addr, request) })
 }
 
 // tryAny is like queryAny, for a function that needs to know the node's address.
-func tryAny[R any](ctx context.Context, c *Client, op string, attempt func(context.Context, string) (R, error)) (R, error) {
+func tryAny[R any](ctx context.Context, d *driver, op string, attempt func(context.Context, string) (R, error)) (R, error) {
 	try := func(ctx context.Context, addr string) (R, error) {
 		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
 		return attempt(ctx, addr)
 	}
-	return firstSuccess(ctx, c, op, []codes.Code{codes.InvalidArgument}, searchKnown(ctx, c, math.MaxInt, try))
+	return firstSuccess(ctx, d, op, []codes.Code{codes.InvalidArgument}, searchKnown(ctx, d, math.MaxInt, try))
 }
 
 // firstSuccess repeats rounds of queries until a node responds, ctx is done, a node fails with one
 // of the codes listed in final, or every node has a TLS mismatch. An authentication or permission
 // error becomes final only at the end of its round, because a lagging node may not know about a new
 // token or permission yet.
-func firstSuccess[R any](ctx context.Context, c *Client, op string, final []codes.Code, round iter.Seq2[R, error]) (none R, _ error) {
+func firstSuccess[R any](ctx context.Context, d *driver, op string, final []codes.Code, round iter.Seq2[R, error]) (none R, _ error) {
 	last := errors.New("no request was sent")
-	active := func() bool { return ctx.Err() == nil && c.ctx.Err() == nil }
+	active := func() bool { return ctx.Err() == nil && d.ctx.Err() == nil }
 	for n, fatalRounds := 0, 0; active(); n++ {
 		fatalRounds++
 		var denied error
@@ -95,9 +98,9 @@ func firstSuccess[R any](ctx context.Context, c *Client, op string, final []code
 		if fatalRounds == maxFatalRounds {
 			break
 		}
-		c.sleep(ctx, c.config.timing.reconnect.Delay(n))
+		d.Sleep(ctx, d.config.timing.reconnect.Delay(n))
 	}
-	if c.ctx.Err() != nil {
+	if d.ctx.Err() != nil {
 		last = ErrClosed
 	}
 	return none, queryError(ctx, op, last)
@@ -114,31 +117,23 @@ func bestDenial(earlier, err error) error {
 }
 
 // searchKnown returns a sequence that searches the currently known nodes each time it is iterated.
-func searchKnown[R any](ctx context.Context, c *Client, parallel int, try func(context.Context, string) (R, error)) iter.Seq2[R, error] {
+func searchKnown[R any](ctx context.Context, d *driver, parallel int, try func(context.Context, string) (R, error)) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
-		s := search[R]{untried: c.knownAddrs(), parallel: parallel, stagger: c.config.timing.stagger, try: try}
+		s := search[R]{untried: d.knownAddrs(), parallel: parallel, stagger: d.config.timing.stagger, try: try}
 		s.results(ctx)(yield)
 	}
 }
 
 // knownAddrs returns all known node addresses without duplicates, starting with the connected node.
-func (c *Client) knownAddrs() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e := c.engine
+func (d *driver) knownAddrs() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	e := d.engine
 	var current []string
 	if e.stream != nil {
 		current = []string{e.stream.addr}
 	}
 	return distinct(current, e.endpoints.configured, e.endpoints.learned)
-}
-
-func (c *Client) sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	case <-c.ctx.Done():
-	}
 }
 
 // queryError returns the error for a failed query. The outcome is never in doubt, because queries
@@ -157,4 +152,40 @@ func queryError(ctx context.Context, op string, err error) *Error {
 		}
 	}
 	return out
+}
+
+// Status returns the status of the member with the given id from the node at endpoint. An empty id
+// means that node itself.
+func (d *driver) Status(ctx context.Context, endpoint, id string) (*kvoncev1.StatusResponse, error) {
+	r, err := d.fetchStatus(ctx, endpoint, id)
+	if err != nil {
+		return nil, queryError(ctx, "status", err)
+	}
+	return r, nil
+}
+
+func (d *driver) fetchStatus(ctx context.Context, endpoint, id string) (*kvoncev1.StatusResponse, error) {
+	if d.ctx.Err() != nil {
+		return nil, ErrClosed
+	}
+	conn, err := d.dial(endpoint) // The caller chose the address, so it needs no proof.
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	r, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{NodeId: id})
+	switch {
+	case err != nil:
+		return nil, d.engine.lookups.explain(ctx, endpoint, err)
+	case r.GetAuthenticationError() != "":
+		return nil, status.Error(codes.Unauthenticated, r.GetAuthenticationError())
+	case r.GetRestricted():
+		return nil, status.Error(codes.PermissionDenied, "the status requires a user with the monitor or operate permission")
+	}
+	return r, nil
+}
+
+// clusterCode maps a gRPC status code from the Cluster service to a Code.
+func clusterCode(status fmt.Stringer) Code {
+	return cmp.Or(Code(wirecodes.OfGRPC(status.String()).Name), CodeUnavailable)
 }

@@ -67,7 +67,7 @@ func TestUnresponsiveNodesDoNotBlockAQuery(t *testing.T) {
 				require.NoError(t, err)
 				defer c.Close(t.Context())
 				began := time.Now()
-				leader, err := c.findLeader(testCtx(t))
+				leader, err := c.driver.findLeader(testCtx(t))
 				require.NoError(t, err)
 				require.Equal(t, hosts.Replace(want.from), leader.address)
 				require.Equal(t, want.after, time.Since(began))
@@ -80,7 +80,7 @@ func TestDenialIsFinalOnlyAfterAllNodesWereTried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1).open()
 		query := func(responses ...codes.Code) error {
-			return err1(firstSuccess(testCtx(t), c, "settings", nil, func(yield func(int, error) bool) {
+			return err1(firstSuccess(testCtx(t), c.driver, "settings", nil, func(yield func(int, error) bool) {
 				for i, code := range responses {
 					if !yield(i, status.Error(code, "scripted")) {
 						return

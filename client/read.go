@@ -137,9 +137,11 @@ func (c *Client) read(ctx context.Context, op string, o *readOptions) (node stri
 	if o.invalid != nil {
 		return "", nil, invalidField(op, o.invalid.Error())
 	}
-	x := newRead(op, &o.read)
-	r, failure := c.do(ctx, x)
-	return x.node, r, asError(failure)
+	reply, failure := c.driver.Read(ctx, op, &o.read)
+	if failure != nil {
+		return "", nil, failure
+	}
+	return reply.Node, reply.Response, nil
 }
 
 func (c *Client) readPage(ctx context.Context, op string, o *readOptions) (Page, error) {

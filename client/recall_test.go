@@ -302,7 +302,7 @@ func TestRecallNeedsNoKeyPermission(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, path := t.Context(), journalPath(t)
 		f.enableAuthentication()
-		defer f.shutDown()
+		defer f.driver.Stop()
 		token := f.issueToken("worker", 0)
 		c := f.connect(WithJournal(path), WithToken(token))
 		require.NoError(t, err1(c.incr(ctx, "a")))
@@ -317,7 +317,7 @@ func TestRecallNeedsNoKeyPermission(t *testing.T) {
 		c.crash(t)
 
 		c = f.connect(WithJournal(path), WithToken("invalid"))
-		defer c.shutDown()
+		defer c.driver.Stop()
 		requireRecallUnknown(ctx, t, c, "a", ErrUnauthenticated)
 	})
 }
@@ -336,7 +336,7 @@ func TestRecallOfAnUnusedLabelWaitsForNeitherDiskNorCluster(t *testing.T) {
 	stalled := make(chan struct{})
 	resume, stop := context.WithTimeout(t.Context(), testTimeout)
 	defer stop()
-	go c.journal.Write(func() []journal.Change {
+	go c.driver.journal.Write(func() []journal.Change {
 		close(stalled)
 		<-resume.Done()
 		return nil
@@ -384,7 +384,7 @@ func BenchmarkRecallUnused(b *testing.B) {
 		changes = append(changes, journal.Sent(label, &kvoncev1.Write{Sequence: 1, Command: incrementOf(label, 1)}))
 		changes = append(changes, journal.Resolved(1, label, &kvoncev1.Response{Index: 1}, 0))
 	}
-	require.NoError(b, c.journal.Write(func() []journal.Change { return changes }))
+	require.NoError(b, c.driver.journal.Write(func() []journal.Change { return changes }))
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		label := "request " + strconv.Itoa(labels+i%labels) + " unused"

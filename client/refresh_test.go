@@ -74,7 +74,7 @@ func TestRefreshReportsAMissingKey(t *testing.T) {
 func TestLabeledRefreshReplaysAMissingKey(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.connect(WithJournal(filepath.Join(t.TempDir(), "journal")))
-		defer c.shutDown()
+		defer c.driver.Stop()
 		for range 2 {
 			_, err := c.Labeled("renew").Refresh(t.Context(), "s", time.Hour)
 			requireNotApplied(t, ErrNotFound, err)

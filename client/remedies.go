@@ -9,6 +9,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
+// retryPause is the delay before the client repeats an idempotent command as a new request.
+const retryPause = 500 * time.Millisecond
+
 // expiryBatch is the maximum number of clients that one command can expire.
 const expiryBatch = 1000
 
@@ -78,7 +81,7 @@ func (c *Client) ResetClockMark(ctx context.Context) (ResetClockMarkResult, erro
 func (c *Client) remedy(ctx context.Context, cmd command) (Result, error) {
 	r, err := c.writeUnregistered(ctx, cmd)
 	for unknown := err; err != nil && OutcomeOf(err) == Unknown; {
-		c.sleep(ctx, c.config.timing.check)
+		c.driver.Sleep(ctx, retryPause)
 		if r, err = c.writeUnregistered(ctx, cmd); err != nil && OutcomeOf(err) != Unknown {
 			return Result{}, unknown // An earlier attempt may still have been applied.
 		}
@@ -92,6 +95,6 @@ func (c *Client) remedy(ctx context.Context, cmd command) (Result, error) {
 // bypassesFullRegistry reports whether a write that failed with err is sent again without a
 // registration. See [WithoutWaitingForRoom].
 func (c *Client) bypassesFullRegistry(cmd command, err error) bool {
-	return err != nil && c.config.FailWhenFull && c.journal == nil && cmd.Proto.Privileged() &&
+	return err != nil && c.config.FailWhenFull && c.config.Journal == "" && cmd.Proto.Privileged() &&
 		errors.Is(err, ErrClientsFull) && OutcomeOf(err) == NotApplied
 }

@@ -28,7 +28,7 @@ func (f *inboxFixture) restartUntilEmpty(
 		var crashed atomic.Bool
 		h := handler(func() {
 			crashed.Store(true)
-			worker.shutDown()
+			worker.driver.Stop()
 			cancel()
 		})
 		var running sync.WaitGroup
@@ -40,7 +40,7 @@ func (f *inboxFixture) restartUntilEmpty(
 		assert.Eventually(f.t, func() bool { return source.Empty() || ctx.Err() != nil }, time.Hour, 100*time.Millisecond)
 		cancel()
 		running.Wait()
-		worker.shutDown()
+		worker.driver.Stop()
 		if !crashed.Load() {
 			break
 		}

@@ -34,3 +34,13 @@ func TestEveryCommandAndOperationDeclaresWhetherItIsSheddable(t *testing.T) {
 	}
 	require.Equal(t, sheddable, got, `see "Add an operation" in docs/internals/changing.md`)
 }
+
+func TestOnlyBatchesOfUnorderedMessagesAreSheddable(t *testing.T) {
+	sheddable := func(m *kvoncev1.BatchMessage) bool {
+		return isSheddable(&kvoncev1.Command{Kind: &kvoncev1.Command_ProcessBatch{
+			ProcessBatch: &kvoncev1.ProcessBatch{Messages: []*kvoncev1.BatchMessage{m}}}})
+	}
+	require.True(t, sheddable(&kvoncev1.BatchMessage{Begin: &kvoncev1.Begin{Delivery: &kvoncev1.Delivery{}}}))
+	require.False(t, sheddable(&kvoncev1.BatchMessage{Begin: &kvoncev1.Begin{Delivery: &kvoncev1.Delivery{Entity: []byte("e")}}}))
+	require.False(t, sheddable(&kvoncev1.BatchMessage{Complete: &kvoncev1.Complete{}}))
+}

@@ -21,9 +21,9 @@ func TestBacklogDelaysTheEscapeFromASilentNodeOnlyAfterATimeout(t *testing.T) {
 			c := f.open(WithTTL(5 * time.Second))
 			require.NoError(t, c.put(testCtx(t), "k"))
 			if ephemeral {
-				c.mu.Lock()
-				c.lifetimeLocked(c.engine.id)
-				c.mu.Unlock()
+				c.driver.mu.Lock()
+				c.driver.lifetimeLocked(c.driver.engine.id)
+				c.driver.mu.Unlock()
 			}
 			f.setScript(func(*fakeNode, *kvoncev1.Request) action { return ignore })
 			for range 60 {

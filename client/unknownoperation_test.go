@@ -25,9 +25,9 @@ func futureOp() Op {
 func TestOperationThatTheNodeDoesNotKnowNamesTheRemedy(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.enableAuthentication()
-		defer f.shutDown()
+		defer f.driver.Stop()
 		worker := f.connect(WithToken(f.issueToken("worker", 0)))
-		defer worker.shutDown()
+		defer worker.driver.Stop()
 		_, writeErr := worker.Txn().Then(futureOp()).Commit(t.Context())
 		_, _, readErr := worker.read(t.Context(), "future read", readOptionsOf(nil))
 		for _, err := range []error{writeErr, readErr} {

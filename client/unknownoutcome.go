@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"time"
 
 	"github.com/kvonce/kvonce/client/internal/grace"
 )
@@ -12,9 +11,16 @@ import (
 // in the background with the same sequence number until the outcome is known or can no longer be
 // determined. Until then, the write occupies a slot in the request window.
 type UnknownError struct {
-	err    *Error
-	client *Client
-	call   *call
+	err   *Error
+	write write
+}
+
+// publicError converts the driver's error for a pending write. Any other error stays as it is.
+func publicError(err error) error {
+	if pending, ok := err.(*pendingError); ok {
+		return &UnknownError{err: pending.Err, write: pending.Write}
+	}
+	return err
 }
 
 // Error returns the text of the underlying [*Error].
@@ -24,24 +30,24 @@ func (e *UnknownError) Error() string { return e.err.Error() }
 func (e *UnknownError) Unwrap() error { return e.err }
 
 // Done returns a channel that is closed when Wait would return without blocking.
-func (e *UnknownError) Done() <-chan struct{} { return e.call.done }
+func (e *UnknownError) Done() <-chan struct{} { return e.write.Done() }
 
 // Wait blocks until the write is resolved and returns its result. An error with outcome [Applied]
 // means that the write took effect but its response was not retained (see [MaxKeptAnswers]). If ctx
 // is done first, Wait returns another *UnknownError for the same write.
 func (e *UnknownError) Wait(ctx context.Context) (Result, error) {
 	select {
-	case <-e.call.done:
-		return e.resolved()
+	case <-e.write.Done():
+		return e.write.Result()
 	default:
 	}
 	select {
-	case <-e.call.done:
-		return e.resolved()
+	case <-e.write.Done():
+		return e.write.Result()
 	case <-ctx.Done():
 		err := *e.err
 		err.Cause = grace.ContextError(ctx)
-		return Result{}, &UnknownError{err: &err, client: e.client, call: e.call}
+		return Result{}, &UnknownError{err: &err, write: e.write}
 	}
 }
 
@@ -49,26 +55,6 @@ func (e *UnknownError) Wait(ctx context.Context) (Result, error) {
 // Otherwise it returns [ErrCancelled] with outcome [NotApplied], and the write will never run. If
 // ctx is done first, it returns another *UnknownError and cancellation continues in the background.
 func (e *UnknownError) Cancel(ctx context.Context) (Result, error) {
-	e.client.cancelCall(e.call)
+	e.write.Cancel()
 	return e.Wait(ctx)
-}
-
-// cancelCall starts the cancellation of an unresolved request.
-func (c *Client) cancelCall(x *call) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.engine.cancel(x, time.Now())
-	c.wakeLocked()
-}
-
-// resolved returns the result of the finished request. It holds the client's mutex, because the
-// response cache may evict the response concurrently.
-func (e *UnknownError) resolved() (Result, error) {
-	e.client.mu.Lock()
-	defer e.client.mu.Unlock()
-	result, err := e.call.result(e.call.response, e.call.err)
-	if err == nil && wroteEphemeral(e.call.command, result.Succeeded) {
-		result.Lifetime = e.client.lifetimeLocked(e.call.identity)
-	}
-	return result, err
 }

@@ -140,7 +140,7 @@ func TestCancelMakesTheOutcomeFinal(t *testing.T) {
 			require.Equal(t, NotApplied, OutcomeOf(err))
 			require.Empty(t, r.Ops)
 			late := f.requests(isWrite)[0]
-			response := f.registry.apply(late.client, c.engine.id.secret, late.request)
+			response := f.registry.apply(late.client, c.driver.engine.id.secret, late.request)
 			require.Equal(t, kvoncev1.Code_CANCELLED, response.GetCode())
 			require.Nil(t, f.registry.view().keys["a"])
 			_, err = u.Wait(testCtx(t))

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"iter"
+	"slices"
 )
 
 // EventType is the kind of change that an [Event] reports.
@@ -69,12 +70,21 @@ type WatchBatch struct {
 // registration.
 func (c *Client) Watch(ctx context.Context, key string, options ...WatchOption) iter.Seq2[WatchBatch, error] {
 	return func(yield func(WatchBatch, error) bool) {
-		w, err := c.newWatcher(key, options)
+		spec, err := watchSpecOf(key, options)
 		if err == nil {
-			err = w.run(ctx, func(b WatchBatch) bool { return yield(b, nil) })
+			err = c.driver.Watch(ctx, spec, func(b eventBatch) bool { return yield(watchBatchOf(b), nil) })
 		}
 		if err != nil {
 			yield(WatchBatch{}, err)
 		}
 	}
+}
+
+func watchBatchOf(b eventBatch) WatchBatch {
+	batch := WatchBatch{Revision: b.Revision, ClusterID: b.ClusterID, Reset: b.Reset, Listing: b.Listing, More: b.More}
+	batch.Events = slices.Grow(batch.Events, len(b.Events))
+	for _, e := range b.Events {
+		batch.Events = append(batch.Events, Event{Type: EventType(e.Type), KeyValue: e.KeyValue})
+	}
+	return batch
 }

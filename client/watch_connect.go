@@ -51,7 +51,7 @@ func (w *watcher) connect(ctx context.Context) (*watchStream, error) {
 		case r.final != nil:
 			err = w.finalError(r.final)
 		case r.successor != "":
-			w.c.watches.follow(w.cluster, r.successor)
+			w.driver.watches.follow(w.cluster, r.successor)
 			w.cluster, err = r.successor, w.reset("the cluster was restored or recovered")
 		case len(w.lacking) > 0:
 			if historyRounds++; !r.notReady || historyRounds >= maxHistoryRounds {
@@ -79,11 +79,11 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 		return slices.DeleteFunc(addrs, func(addr string) bool { return slices.Contains(tried, addr) })
 	}
 	nodes := &search[watchAttempt]{
-		untried: untried(w.c.watches.candidates(w.ForHolder)), parallel: w.parallelAttempts(), stagger: w.c.config.timing.stagger,
+		untried: untried(w.driver.watchCandidates(w.ForHolder)), parallel: w.parallelAttempts(), stagger: w.driver.config.timing.stagger,
 		try: func(attempt context.Context, addr string) (watchAttempt, error) {
-			a, err := w.c.openWatch(ctx, attempt, addr, request)
-			if w.c.watches.needsNewCertificate(err) { // The denial is final only on a new connection.
-				return w.c.openWatch(ctx, attempt, addr, request)
+			a, err := w.driver.openWatch(ctx, attempt, addr, request)
+			if w.driver.watches.needsNewCertificate(err) { // The denial is final only on a new connection.
+				return w.driver.openWatch(ctx, attempt, addr, request)
 			}
 			return a, err
 		},
@@ -102,7 +102,7 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 		switch {
 		case err == nil && follower == nil && redirect:
 			follower, nodes.untried = a.stream, []string{a.leader}
-			giveUp := time.AfterFunc(w.c.config.timing.redirect, func() { w.c.markFailed(a.leader); cancel() })
+			giveUp := time.AfterFunc(w.driver.config.timing.redirect, func() { w.driver.markFailed(a.leader); cancel() })
 			defer giveUp.Stop()
 		case err == nil && a.leader != "" && follower != nil:
 			a.stream.close()
@@ -130,7 +130,7 @@ func (r *watchRound) record(err error) {
 	switch code := status.Code(err); {
 	case restored:
 		r.successor = string(next.welcome.GetIncarnation())
-	case rejected && isNonRetryable(kvoncev1.Code(kvoncev1.Code_value[string(rejection.Code)])):
+	case rejected && isNonRetryable(wireCodeOf(rejection)):
 		r.final = err
 	case rejected:
 		r.transient, r.notReady = err, true
@@ -160,7 +160,7 @@ func (w *watcher) finalError(err error) error {
 	}
 	switch code := status.Code(err); {
 	case errors.Is(err, errWrongCluster):
-		w.c.watches.recheckCluster()
+		w.driver.watches.recheckCluster()
 		return w.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints")
 	case isTLSMismatch(err):
 		return w.fail(CodeUnavailable, "no connection: "+describeWatchFailure(err))

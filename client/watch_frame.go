@@ -18,7 +18,7 @@ import (
 type watchFrame struct {
 	welcome     *kvoncev1.Welcome
 	incarnation string
-	events      []Event
+	events      []event
 	revision    uint64
 	partial     bool
 	failure     *kvoncev1.Response
@@ -49,7 +49,7 @@ func (f *watchFrame) decode(data []byte) error {
 		}
 	}
 	if count > 0 {
-		f.events = make([]Event, 0, count)
+		f.events = make([]event, 0, count)
 	}
 	r := fieldReader{rest: data}
 	for r.next() {
@@ -60,7 +60,7 @@ func (f *watchFrame) decode(data []byte) error {
 		case 2:
 			f.incarnation = string(r.bytes)
 		case 3:
-			f.events = append(f.events, Event{})
+			f.events = append(f.events, event{})
 			r.err = decodeEvent(r.bytes, &f.events[len(f.events)-1])
 		case 4:
 			f.revision = r.number
@@ -74,12 +74,12 @@ func (f *watchFrame) decode(data []byte) error {
 	return r.err
 }
 
-func decodeEvent(data []byte, e *Event) error {
+func decodeEvent(data []byte, e *event) error {
 	r := fieldReader{rest: data}
 	for r.next() {
 		switch r.field {
 		case 1:
-			e.Type = EventType(r.number)
+			e.Type = uint8(r.number)
 		case 2:
 			r.err = decodeKeyValue(r.bytes, &e.KeyValue)
 		}

@@ -67,29 +67,29 @@ func WatchProgress() WatchOption { return func(o *watchOptions) { o.progress = t
 
 func watchForHolder(o *watchOptions) { o.forHolder = true }
 
-func (c *Client) newWatcher(key string, options []WatchOption) (*watcher, error) {
+// watchSpecOf validates a watch's options, and converts them for the driver.
+func watchSpecOf(key string, options []WatchOption) (watchSpec, error) {
 	o := watchOptions{heartbeat: defaultWatchHeartbeat}
 	for _, f := range options {
 		f(&o)
 	}
 	if key == "" && !o.prefix && o.end == nil {
-		return nil, keyEmpty("watch")
+		return watchSpec{}, keyEmpty("watch")
 	}
 	if problem := o.problem(key); problem != "" {
-		return nil, invalidField("watch", problem)
+		return watchSpec{}, invalidField("watch", problem)
 	}
-	w := &watcher{c: c, Op: "watch", Start: key, End: o.rangeEnd(key), Heartbeat: o.heartbeat,
+	cluster, _ := hex.DecodeString(o.cluster) // The problem method has checked it.
+	spec := watchSpec{Op: "watch", Start: key, End: o.rangeEnd(key), Heartbeat: o.heartbeat, Cluster: string(cluster),
 		Resets: o.resets(), Progress: o.progress, ForHolder: o.forHolder}
-	if cluster, _ := hex.DecodeString(o.cluster); len(cluster) > 0 {
-		w.cluster = string(cluster)
-	}
 	switch {
 	case o.after != nil:
-		w.mode, w.revision = kvoncev1.WatchRequest_AFTER_REVISION, *o.after
+		spec.Mode = kvoncev1.WatchRequest_AFTER_REVISION
+		spec.Revision = *o.after
 	case o.listing:
-		w.mode = kvoncev1.WatchRequest_LIST_AND_FOLLOW
+		spec.Mode = kvoncev1.WatchRequest_LIST_AND_FOLLOW
 	}
-	return w, nil
+	return spec, nil
 }
 
 // problem describes why the options are invalid, or returns "".

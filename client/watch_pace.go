@@ -14,6 +14,8 @@ const (
 	maxWatchSearches = 256
 	// maxHolderSearches is lower, because the watches of held locks compete with their renewals.
 	maxHolderSearches = 16
+	// maxHolderPause limits the mean delay of a held lock's watch, which is otherwise one TTL.
+	maxHolderPause = 10 * time.Second
 	// failedSearchPause is how long a failed search keeps its slot. It bounds the rate of attempts
 	// during an outage, however many watches the client has.
 	failedSearchPause = 250 * time.Millisecond
@@ -25,11 +27,11 @@ func (w *watcher) waitToSearch(ctx context.Context, repeated bool) {
 	case w.ForHolder && (w.lostNode || repeated):
 		// After a failover, the renewals of all clients go first. Listing one key then costs less than
 		// catching up.
-		ttl := min(w.c.config.TTL, DefaultLockTTL)
-		w.c.sleep(ctx, ttl/2+rand.N(ttl))
+		ttl := min(w.driver.config.TTL, maxHolderPause)
+		w.driver.Sleep(ctx, ttl/2+rand.N(ttl))
 		w.mode, w.revision, w.lacking = kvoncev1.WatchRequest_LIST_AND_FOLLOW, 0, nil
 	case w.failures > immediateAttempts:
-		w.c.sleep(ctx, w.c.config.timing.reconnect.Delay(w.failures-immediateAttempts-1))
+		w.driver.Sleep(ctx, w.driver.config.timing.reconnect.Delay(w.failures-immediateAttempts-1))
 	}
 }
 
@@ -44,9 +46,9 @@ func (w *watcher) parallelAttempts() int {
 
 // searchInTurn searches for a node once a slot is free.
 func (w *watcher) searchInTurn(ctx context.Context, r *watchRound) *watchStream {
-	slots := w.c.watches.searches
+	slots := w.driver.watches.searches
 	if w.ForHolder {
-		slots = w.c.watches.holderSearches
+		slots = w.driver.watches.holderSearches
 	}
 	select {
 	case slots <- struct{}{}:

@@ -24,8 +24,8 @@ const (
 // watchPool holds what the watches of one client share: connections, and what they have learned
 // about restored clusters.
 type watchPool struct {
-	c     *Client
-	conns *connPool
+	driver *driver
+	conns  *connPool
 	// searches is a semaphore with one slot for each watch that is searching for a node. The watches of
 	// held locks use holderSearches instead, so that they do not delay a waiter.
 	searches, holderSearches chan struct{}
@@ -38,10 +38,10 @@ type watchPool struct {
 	successors map[string]string
 }
 
-func newWatchPool(c *Client) *watchPool {
-	p := &watchPool{c: c, probed: map[*watchStream]struct{}{}, successors: map[string]string{},
+func newWatchPool(d *driver) *watchPool {
+	p := &watchPool{driver: d, probed: map[*watchStream]struct{}{}, successors: map[string]string{},
 		searches: make(chan struct{}, maxWatchSearches), holderSearches: make(chan struct{}, maxHolderSearches)}
-	p.conns = &connPool{client: c, linger: watchLinger, redial: watchRedial, monitor: p.probe,
+	p.conns = &connPool{driver: d, linger: watchLinger, redial: watchRedial, monitor: p.probe,
 		options: []grpc.DialOption{grpc.WithStaticStreamWindowSize(watchWindow)}}
 	return p
 }
@@ -55,9 +55,7 @@ func (p *watchPool) failed(conn *pooledConn, err error) {
 	if rejected && !errors.Is(err, ErrUnavailable) {
 		return
 	}
-	p.c.mu.Lock()
-	p.c.engine.endpoints.update(conn.addr, func(r *addressRecord) { r.watchFailed = time.Now() })
-	p.c.mu.Unlock()
+	p.driver.markWatchFailed(conn.addr)
 	switch {
 	case errors.Is(err, errWatchSilent):
 		conn.failed(nodeSilent)
@@ -69,48 +67,13 @@ func (p *watchPool) failed(conn *pooledConn, err error) {
 // needsNewCertificate reports whether another certificate may end a denial. Only a new connection
 // reads it again.
 func (p *watchPool) needsNewCertificate(err error) bool {
-	tls := p.c.config.TLS
+	tls := p.driver.config.TLS
 	return errors.Is(err, ErrUnauthenticated) && tls != nil && tls.GetClientCertificate != nil
-}
-
-// candidates returns the addresses to try, in order, optionally starting with the session's.
-func (p *watchPool) candidates(sessionFirst bool) []string {
-	p.c.mu.Lock()
-	defer p.c.mu.Unlock()
-	connected := ""
-	if s := p.c.engine.stream; s != nil {
-		connected = s.addr
-	}
-	addrs := p.c.engine.endpoints.watchRound(connected, time.Now())
-	if sessionFirst && connected != "" {
-		return distinct([]string{connected}, addrs)
-	}
-	return addrs
-}
-
-// redirect records the leader that a node reported, and returns the leader's address if the watch
-// should try it. The session gets no hint, which would be out of date when it next reconnects.
-func (p *watchPool) redirect(addr string, w *kvoncev1.Welcome) string {
-	p.c.mu.Lock()
-	defer p.c.mu.Unlock()
-	e, leader := p.c.engine.endpoints, w.GetLeader().GetClientAddress()
-	if w.GetLeader().GetNodeId() == w.GetNodeId() {
-		leader = addr
-	}
-	if leader == "" || !e.learn(leader, w.GetIncarnation()) || e.neverWorked(leader) {
-		return ""
-	}
-	if e.watchHint = leader; leader == addr || e.watchPenalty(leader, time.Now()) > 0 {
-		return ""
-	}
-	return leader
 }
 
 // cluster returns the incarnation that a new watch expects, or "" if the client knows none.
 func (p *watchPool) cluster() string {
-	p.c.mu.Lock()
-	cluster := string(p.c.engine.incarnation)
-	p.c.mu.Unlock()
+	cluster := string(p.driver.ClusterID())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for range len(p.successors) {
@@ -134,10 +97,5 @@ func (p *watchPool) recheckCluster() {
 	p.mu.Lock()
 	clear(p.successors)
 	p.mu.Unlock()
-	p.c.mu.Lock()
-	defer p.c.mu.Unlock()
-	if p.c.engine.incarnation != nil && p.c.session == nil {
-		p.c.engine.verifyCluster = true
-		p.c.wakeLocked()
-	}
+	p.driver.recheckCluster()
 }

@@ -10,8 +10,8 @@ import (
 // heartbeats of its watches are overdue. It costs one health check per second on an idle
 // connection, however many watches share it.
 func (p *watchPool) probe(open context.Context, conn *pooledConn) {
-	timing := &p.c.config.timing
-	for seen := uint64(0); open.Err() == nil; p.c.sleep(open, timing.check) {
+	timing := &p.driver.config.timing
+	for seen := uint64(0); open.Err() == nil; p.driver.Sleep(open, timing.check) {
 		// No bytes are counted if the caller's dial options have replaced the credentials.
 		if received := conn.received.Load(); received != seen || received == 0 || !conn.inUse() {
 			seen = received

@@ -22,14 +22,8 @@ var errWatchDone = errors.New("the watch is done")
 // consumer's goroutine, so a slow consumer causes no buffering beyond the stream's flow control
 // window.
 type watcher struct {
-	c                *Client
-	Op               string
-	Start, End       string
-	Heartbeat        time.Duration
-	Resets, Progress bool
-	KeysOnly         bool
-	// ForHolder reports that the watch only hastens what the reads of a lock holder would show.
-	ForHolder bool
+	driver *driver
+	watchSpec
 	// lostNode reports that the last stream ended for a reason other than its credentials.
 	lostNode bool
 
@@ -43,25 +37,22 @@ type watcher struct {
 	// lacking holds the addresses of the nodes that do not have the changes after the watch's
 	// current revision.
 	lacking []string
-	// node is the ID of the node that serves the current stream.
-	node string
 	// started reports that a node has accepted the watch before.
 	started bool
-	// listed reports that part of a listing was yielded. A list-only watch cannot restart after
-	// that, unless relists is set.
-	listed, Relists bool
+	// listed reports that part of a listing was yielded.
+	listed bool
 	// failures counts the attempts since the watch last made progress. silences counts how many of
 	// those attempts timed out.
 	failures, silences int
 }
 
 // run passes batches to the yield function until that function returns false or the watch fails.
-func (w *watcher) run(ctx context.Context, yield func(WatchBatch) bool) error {
+func (w *watcher) run(ctx context.Context, yield func(eventBatch) bool) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(w.c.ctx, func() { cancel(ErrClosed) })()
+	defer context.AfterFunc(w.driver.ctx, func() { cancel(ErrClosed) })()
 	if w.cluster == "" {
-		w.cluster = w.c.watches.cluster()
+		w.cluster = w.driver.watches.cluster()
 	}
 	for {
 		s, err := w.connect(ctx)
@@ -86,26 +77,38 @@ func (w *watcher) run(ctx context.Context, yield func(WatchBatch) bool) error {
 // leave records why a stream ended. The error is never final, because the next attempt uses the
 // current token and determines whether the watch can continue.
 func (w *watcher) leave(s *watchStream, err error) {
-	w.c.config.Log.Debug("watch interrupted; resuming", "endpoint", s.conn.addr, "err", err)
-	w.lostNode = !isDenied(err)
+	w.driver.config.Log.Debug("watch interrupted; resuming", "endpoint", s.conn.addr, "err", err)
+	w.lostNode = !isDenial(err)
 	if errors.Is(err, errWatchSilent) {
 		w.silences++
 	}
 	if errors.Is(err, ErrHistoryGone) {
 		w.lacking = append(w.lacking, s.conn.addr)
 	}
-	w.c.watches.failed(s.conn, err)
+	w.driver.watches.failed(s.conn, err)
+}
+
+// isDenial reports whether a node ended a watch because authentication or authorization failed.
+func isDenial(err error) bool {
+	rejection, ok := errors.AsType[*Error](err)
+	return ok && isAuthFailure(wireCodeOf(rejection))
+}
+
+// wireCodeOf returns the protocol's code for an error that a node reported.
+func wireCodeOf(rejection *Error) kvoncev1.Code {
+	return kvoncev1.Code(kvoncev1.Code_value[string(rejection.Code)])
 }
 
 // consume yields the batches of one stream, and returns the reason why the stream ended.
-func (w *watcher) consume(ctx context.Context, s *watchStream, yield func(WatchBatch) bool) error {
+func (w *watcher) consume(ctx context.Context, s *watchStream, yield func(eventBatch) bool) error {
 	if w.cluster == "" {
-		w.c.watches.follow("", s.cluster)
+		w.driver.watches.follow("", s.cluster)
 	}
-	w.cluster, w.node = s.cluster, s.node
+	w.cluster = s.cluster
 	clusterID := hex.EncodeToString([]byte(s.cluster))
-	emit := func(b WatchBatch) bool {
+	emit := func(b eventBatch) bool {
 		b.ClusterID = clusterID
+		b.Node = s.node
 		return yield(b)
 	}
 	first := !w.started
@@ -116,7 +119,7 @@ func (w *watcher) consume(ctx context.Context, s *watchStream, yield func(WatchB
 		}
 	} else {
 		w.mode, w.revision = kvoncev1.WatchRequest_AFTER_REVISION, s.revision
-		if first && w.Progress && !emit(WatchBatch{Revision: w.revision}) {
+		if first && w.Progress && !emit(eventBatch{Revision: w.revision}) {
 			return errWatchDone
 		}
 	}
@@ -125,7 +128,7 @@ func (w *watcher) consume(ctx context.Context, s *watchStream, yield func(WatchB
 
 // list yields a listing. The watch's position advances only when the listing is complete, so an
 // interrupted listing restarts from the beginning.
-func (w *watcher) list(ctx context.Context, s *watchStream, yield func(WatchBatch) bool) error {
+func (w *watcher) list(ctx context.Context, s *watchStream, yield func(eventBatch) bool) error {
 	began := time.Now()
 	if !w.leavesQuickly(began) {
 		s.pool.stopProbing(s)
@@ -139,7 +142,7 @@ func (w *watcher) list(ctx context.Context, s *watchStream, yield func(WatchBatc
 		if !w.leavesQuickly(began) {
 			s.pool.stopProbing(s)
 		}
-		b := WatchBatch{Events: f.events, Revision: f.revision, Reset: first, Listing: true, More: f.partial}
+		b := eventBatch{Events: f.events, Revision: f.revision, Reset: first, Listing: true, More: f.partial}
 		if !yield(b) || (!f.partial && w.mode == kvoncev1.WatchRequest_LIST_ONLY) {
 			return errWatchDone
 		}
@@ -163,15 +166,15 @@ func (w *watcher) leavesQuickly(began time.Time) bool {
 		return true
 	case w.silences > 0: // On a link that keeps stalling, the listing would never finish.
 		return false
-	case time.Since(began) > w.c.config.timing.probe: // Starting again would discard too much.
+	case time.Since(began) > w.driver.config.timing.probe: // Starting again would discard too much.
 		return false
 	}
 	return w.canStartAgain()
 }
 
 // follow yields changes. Partial frames are held back until their revision is complete.
-func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(WatchBatch) bool) error {
-	var events []Event
+func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(eventBatch) bool) error {
+	var events []event
 	for {
 		f, err := w.receive(ctx, s)
 		if err != nil {
@@ -189,7 +192,7 @@ func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(WatchBa
 			w.revision, w.lacking = f.revision, nil
 		}
 		w.failures, w.silences = 0, 0
-		if (len(events) > 0 || w.Progress) && !yield(WatchBatch{Events: events, Revision: w.revision}) {
+		if (len(events) > 0 || w.Progress) && !yield(eventBatch{Events: events, Revision: w.revision}) {
 			return errWatchDone
 		}
 		events = nil
@@ -199,7 +202,7 @@ func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(WatchBa
 // receive returns the next frame. Its timeout grows after each timeout, so that a large frame
 // eventually gets through a slow link.
 func (w *watcher) receive(ctx context.Context, s *watchStream) (*watchFrame, error) {
-	f, err := s.receive(w.Heartbeat + w.c.config.timing.silence<<min(w.silences, maxSilenceDoublings))
+	f, err := s.receive(w.Heartbeat + w.driver.config.timing.silence<<min(w.silences, maxSilenceDoublings))
 	// A frame that was already buffered can arrive after the watch was interrupted.
 	if err == nil && w.interrupted(ctx) {
 		return nil, context.Canceled
@@ -216,7 +219,7 @@ func (w *watcher) reset(reason string) error {
 	if !w.Resets {
 		return w.fail(convert.Code(kvoncev1.Code_HISTORY_GONE), reason+"; list the keys again")
 	}
-	w.c.config.Log.Debug("watch reset", "reason", reason)
+	w.driver.config.Log.Debug("watch reset", "reason", reason)
 	w.mode, w.revision = kvoncev1.WatchRequest_LIST_AND_FOLLOW, 0
 	return nil
 }
@@ -228,18 +231,18 @@ func (w *watcher) request() *kvoncev1.WatchRequest {
 }
 
 func (w *watcher) interrupted(ctx context.Context) bool {
-	return ctx.Err() != nil || w.c.ctx.Err() != nil
+	return ctx.Err() != nil || w.driver.ctx.Err() != nil
 }
 
 // interruption returns the error to report when the client is closed or the context is done. If the
 // watch was not connected to a node at that time, connErr is the reason.
 func (w *watcher) interruption(ctx context.Context, connErr error) error {
-	if w.c.ctx.Err() != nil {
+	if w.driver.ctx.Err() != nil {
 		return w.fail(CodeClosed, "")
 	}
 	err := w.fail(convert.Code(kvoncev1.Code_CANCELLED), "")
 	if connErr != nil {
-		err = w.fail(CodeUnavailable, describeWatchFailure(connErr)+w.c.engine.lookups.suffix())
+		err = w.fail(CodeUnavailable, describeWatchFailure(connErr)+w.driver.engine.lookups.suffix())
 	}
 	err.Cause = grace.ContextError(ctx)
 	return err

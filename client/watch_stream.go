@@ -43,28 +43,28 @@ type watchAttempt struct {
 
 // openWatch starts a watch on a node. ctx controls the stream's lifetime. The attempt context only
 // limits how long the watch may take to start.
-func (c *Client) openWatch(ctx, attempt context.Context, addr string, r *kvoncev1.WatchRequest) (watchAttempt, error) {
+func (d *driver) openWatch(ctx, attempt context.Context, addr string, r *kvoncev1.WatchRequest) (watchAttempt, error) {
 	a := watchAttempt{addr: addr}
-	conn, err := c.watches.conns.acquire(addr)
+	conn, err := d.watches.conns.acquire(addr)
 	if err != nil {
 		return a, err
 	}
-	s := &watchStream{pool: c.watches, conn: conn}
+	s := &watchStream{pool: d.watches, conn: conn}
 	streamCtx, cancel := context.WithCancel(ctx)
 	s.cancel = cancel
-	s.silence = time.AfterFunc(c.config.timing.welcome, s.timeOut)
-	c.watches.startProbing(s)
+	s.silence = time.AfterFunc(d.config.timing.welcome, s.timeOut)
+	d.watches.startProbing(s)
 	stop := context.AfterFunc(attempt, s.cancel)
-	welcome, err := s.handshake(streamCtx, r, c.config.timing.welcome)
-	if err = c.checkReferral(addr, r.GetHello(), welcome, err); err == nil {
-		s.node, a.leader = welcome.GetNodeId(), c.watches.redirect(addr, welcome)
+	welcome, err := s.handshake(streamCtx, r, d.config.timing.welcome)
+	if err = d.checkReferral(addr, r.GetHello(), welcome, err); err == nil {
+		s.node, a.leader = welcome.GetNodeId(), d.redirectWatch(addr, welcome)
 		conn.reached(s.node)
-		err = s.awaitStart(c.config.timing.response)
+		err = s.awaitStart(d.config.timing.response)
 	}
 	if !stop() {
 		err = attempt.Err()
 	} else if err != nil && ctx.Err() == nil {
-		c.watches.failed(conn, err)
+		d.watches.failed(conn, err)
 	}
 	if err != nil {
 		s.close()

@@ -268,9 +268,9 @@ func TestWatchesShareConnections(t *testing.T) {
 		require.EqualValues(t, 2, f.dials.Load())
 		cancel()
 		time.Sleep(watchLinger + time.Second)
-		c.watches.conns.mu.Lock()
-		defer c.watches.conns.mu.Unlock()
-		require.Empty(t, c.watches.conns.conns)
+		c.driver.watches.conns.mu.Lock()
+		defer c.driver.watches.conns.mu.Unlock()
+		require.Empty(t, c.driver.watches.conns.conns)
 	})
 }
 
@@ -311,7 +311,7 @@ func TestCancelledWatchDoesNotCountAgainstItsNode(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		// A cancellation can reach the stream before it reaches the context of the attempt.
-		_, err := c.openWatch(ctx, t.Context(), watchAddress("n1"), &kvoncev1.WatchRequest{})
+		_, err := c.driver.openWatch(ctx, t.Context(), watchAddress("n1"), &kvoncev1.WatchRequest{})
 		require.Error(t, err)
 		watchInBackground(t.Context(), t, c)
 		f.next("n1")

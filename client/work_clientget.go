@@ -46,14 +46,8 @@ func (c *Client) mayShareClusterWith(other *Client) bool {
 	if c == other {
 		return true
 	}
-	otherID := other.clusterID()
-	return len(otherID) == 0 || bytes.Equal(c.clusterID(), otherID)
-}
-
-func (c *Client) clusterID() []byte {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.engine.incarnation
+	otherID := other.driver.ClusterID()
+	return len(otherID) == 0 || bytes.Equal(c.driver.ClusterID(), otherID)
 }
 
 // noteWrite records that a write is being sent, if ctx belongs to a handler.

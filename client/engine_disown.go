@@ -13,15 +13,6 @@ type disownedBegin struct {
 	position      int // in the request's batch, if it has one
 }
 
-// disown handles a single Begin call whose caller has stopped waiting.
-func (c *Client) disown(x *call) {
-	begin := x.command.GetInbox()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.engine.disown(x, disownedBegin{consumer: begin.GetConsumer(), key: begin.GetMessageKey()}, time.Now())
-	c.wakeLocked()
-}
-
 // disown ensures that a grant is released if it is issued. It also cancels the request, because a
 // later grant would block the caller's next Begin. If that stops a batch, its other callers send
 // their calls singly.

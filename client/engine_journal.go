@@ -2,7 +2,6 @@ package client
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -67,33 +66,6 @@ func (r *recorder) take() []journal.Change {
 	changes := r.changes
 	r.changes = nil
 	return changes
-}
-
-// openJournal opens the journal and restores the engine state that the previous process left.
-func (c *Client) openJournal() error {
-	j, err := journal.Open(c.config.Journal)
-	if err != nil {
-		return err
-	}
-	s, err := j.Load()
-	if err == nil {
-		err = c.engine.restore(s)
-	}
-	if err != nil {
-		_ = j.Close() // nothing was written, so the error is irrelevant
-		return err
-	}
-	c.journal = j
-	return nil
-}
-
-// journalError returns the error for a journal that cannot be opened. If the file is unreadable,
-// the outcome is Unknown, because only the journal records which labeled commands have run.
-func journalError(err error) error {
-	if errors.Is(err, ErrJournalLocked) || errors.Is(err, errOrdered) {
-		return fmt.Errorf("client: journal %w", err)
-	}
-	return &Error{Op: "open", Code: CodeJournalFailed, Outcome: Unknown, Cause: err}
 }
 
 // restore loads the state from a journal. Each request that was in flight is cancelled under its
@@ -217,37 +189,17 @@ func (e *engine) stop(code Code, message string) {
 	e.failUnsent(code, message)
 }
 
-// persist writes all pending changes to the journal before a frame is sent. A frame that contains
-// only reads needs no journal write.
-func (c *Client) persist(frame []*kvoncev1.Request) error {
-	if c.journal == nil || !slices.ContainsFunc(frame, func(r *kvoncev1.Request) bool { return r.GetRead() == nil }) {
-		return nil
-	}
-	return c.sync()
-}
-
-func (c *Client) sync() error { return c.journal.Write(c.takeChanges) }
-
-// takeChanges returns the changes that have not been written to the journal yet.
-func (c *Client) takeChanges() []journal.Change {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.engine.recorder.take()
-}
-
 // journalFailed stops the client after a journal write error. The given frame was not sent, and no
 // more frames will be sent.
-func (s *session) journalFailed(frame []*kvoncev1.Request, err error) {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	e := s.client.engine
+func (e *engine) journalFailed(s *stream, frame []*kvoncev1.Request, err error, now time.Time) {
 	e.journalErr = err
 	e.stop(CodeJournalFailed, err.Error())
 	unsent := slices.Concat(e.resends.calls, e.retries.calls)
 	for _, r := range frame {
-		if f, ok := s.stream.take(r.GetTag(), time.Now()); ok && f.call != nil && !f.call.finished {
-			f.call.attempts.settle()
-			unsent = append(unsent, f.call)
+		sent, ok := s.take(r.GetTag(), now)
+		if ok && sent.call != nil && !sent.call.finished {
+			sent.call.attempts.settle()
+			unsent = append(unsent, sent.call)
 		}
 	}
 	for _, c := range unsent {
@@ -256,18 +208,5 @@ func (s *session) journalFailed(frame []*kvoncev1.Request, err error) {
 		}
 		e.dequeue(c)
 		e.resend(c, time.Time{})
-	}
-}
-
-// closeJournal flushes the pending changes and closes the journal.
-func (c *Client) closeJournal() {
-	if c.journal == nil {
-		return
-	}
-	if err := c.sync(); err != nil { // The next process resolves any requests whose results were not written.
-		c.config.Log.Error("failed to flush the journal", "err", err)
-	}
-	if err := c.journal.Close(); err != nil {
-		c.config.Log.Error("failed to close the journal", "err", err)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strconv"
 )
 
+const maxNameBytes = 256
+
 // maxNamePart limits the program and the host, so that the rest of a default name always fits.
 const maxNamePart = 100
 

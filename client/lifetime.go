@@ -85,6 +85,10 @@ func (l *lifetime) Check() {
 	}
 }
 
+// ClusterID returns the ID of the registration's cluster.
+func (l *lifetime) ClusterID() []byte { return l.incarnation }
+
+// ValidUntil returns the time at which the lifetime ends, unless it is extended.
 func (l *lifetime) ValidUntil() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -109,15 +113,15 @@ func (l *lifetime) End(reason string, cause error) {
 }
 
 // lifetimeLocked returns the lifetime of an identity that has written an ephemeral key.
-func (c *Client) lifetimeLocked(id *identity) *lifetime {
+func (d *driver) lifetimeLocked(id *identity) *lifetime {
 	if id.lifetime == nil {
 		code := CodeEphemeralLost
-		if c.config.forLocks {
+		if d.config.forLocks {
 			code = codeLockLost
 		}
 		id.lifetime = newLifetime(id, code)
-		c.engine.endLifetime(id)
-		c.wakeLocked() // the next keepalive may be due sooner
+		d.engine.endLifetime(id)
+		d.wakeLocked() // the next keepalive may be due sooner
 	}
 	return id.lifetime
 }

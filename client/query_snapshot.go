@@ -13,28 +13,21 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Snapshot streams a consistent backup without blocking writes. By default, the backup contains
-// every write acknowledged before the call. With [Serializable], it contains one node's local state
-// and needs no leader. The backup is complete only if reading ends with [io.EOF]. The caller must
-// close the reader. Cancelling ctx aborts the backup.
-func (c *Client) Snapshot(ctx context.Context, options ...ReadOption) (io.ReadCloser, error) {
-	o := readOptionsOf(options)
-	if o.invalid != nil || o.read.MaxAgeMs > 0 || o.limit > 0 || o.keysOnly || o.consistent {
-		return nil, invalidField("snapshot", "Serializable is the only supported read option")
-	}
-	r := &kvoncev1.SaveSnapshotRequest{Consistency: o.read.Consistency}
+// Snapshot streams a backup from the first node that can provide one.
+func (d *driver) Snapshot(ctx context.Context, consistency kvoncev1.Consistency) (io.ReadCloser, error) {
+	r := &kvoncev1.SaveSnapshotRequest{Consistency: consistency}
 	// A backup is expensive, so try one node at a time. The backup stream outlives the search, so
 	// it uses the caller's ctx instead of the search's context.
 	limit := queryTimeout
 	open := func(_ context.Context, addr string) (*snapshot, error) {
 		began := time.Now()
-		s, err := c.openSnapshot(ctx, addr, r, limit)
+		s, err := d.openSnapshot(ctx, addr, r, limit)
 		if time.Since(began) >= limit && status.Code(err) == codes.Unavailable {
 			limit = min(2*limit, connectTimeout) // Each attempt has its own connection, and repeats a slow lookup.
 		}
 		return s, err
 	}
-	s, err := firstSuccess(ctx, c, "snapshot", []codes.Code{codes.Unimplemented, codes.Aborted}, searchKnown(ctx, c, 1, open))
+	s, err := firstSuccess(ctx, d, "snapshot", []codes.Code{codes.Unimplemented, codes.Aborted}, searchKnown(ctx, d, 1, open))
 	if err != nil {
 		return nil, err
 	}
@@ -51,11 +44,11 @@ type snapshot struct {
 }
 
 // openSnapshot requests a backup from a node and waits for the first chunk.
-func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.SaveSnapshotRequest,
+func (d *driver) openSnapshot(ctx context.Context, addr string, r *kvoncev1.SaveSnapshotRequest,
 	limit time.Duration) (*snapshot, error) {
 	dialing, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	conn, err := c.dialKnown(dialing, addr)
+	conn, err := d.dialKnown(dialing, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +63,7 @@ func (c *Client) openSnapshot(ctx context.Context, addr string, r *kvoncev1.Save
 	}
 	if err != nil {
 		timeout.Stop()
-		err = c.engine.lookups.explain(ctx, addr, err)
+		err = d.engine.lookups.explain(ctx, addr, err)
 		_ = s.Close() // the original error is more useful
 		return nil, err
 	}

@@ -75,7 +75,7 @@ func TestHandshakeReportsCauseWhenStreamClosesEarly(t *testing.T) {
 			return open(ctx, d, conn, method, options...)
 		})
 		c := denyingNode{status.Error(codes.Unauthenticated, "scripted")}.open(t, WithDialOptions(late))
-		require.ErrorContains(t, err1(c.driver.openSession(testCtx(t), DefaultEndpoints[0], nil, &kvoncev1.Hello{})), "scripted")
+		require.ErrorContains(t, driverOf(c).OpenSession(testCtx(t), DefaultEndpoints[0]), "scripted")
 	})
 }
 

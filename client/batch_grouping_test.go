@@ -29,7 +29,7 @@ func (o overlappingHandles) run(t *testing.T) (spy *batchSpy) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		var c *Consumer
 		c, spy = f.spiedConsumer()
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		f.stopServing()
 		var calls sync.WaitGroup
 		release, results := make(chan struct{}), make([]*handled, o.calls)

@@ -25,8 +25,7 @@ type sharedBatch struct {
 }
 
 func shareBatch(c *Consumer) *sharedBatch {
-	c.combiners.process.callers.Add(maxSingleHandles)
-	c.combiners.process.inFlight, c.combiners.process.lingers = 1000, true
+	lookBusy(c, busy{Callers: maxSingleHandles, InFlight: 1000, Lingers: true})
 	return &sharedBatch{consumer: c}
 }
 
@@ -60,10 +59,10 @@ func TestHandleSharesBatchesOnlyAmongManyIndependentCallers(t *testing.T) {
 	} {
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			c, spy := f.spiedConsumer(test.options...)
-			defer c.client.driver.Stop()
+			defer driverOf(clientOf(c)).Stop()
 			var decisions atomic.Int64
-			b := sharedBatch{consumer: c.client.Consumer("c", WithoutLease(), WithObserver(func(Decision) { decisions.Add(1) }))}
-			b.consumer.combiners.process.lingers = true
+			b := sharedBatch{consumer: clientOf(c).Consumer("c", WithoutLease(), WithObserver(func(Decision) { decisions.Add(1) }))}
+			lookBusy(b.consumer, busy{Lingers: true})
 			f.stopServing() // so that all calls overlap
 			results := map[string]*handled{}
 			for i := range test.callers {
@@ -85,9 +84,9 @@ func TestHandleDoesNotWaitForEarlierBatches(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.store("registered", "")
 		b := sharedBatch{consumer: f.Consumer("c", WithoutLease())}
-		b.consumer.combiners.process.inFlight = 1000
+		lookBusy(b.consumer, busy{InFlight: 1000})
 		f.requireProcessed("a", b.handle(t.Context(), "a")) // No virtual time has passed.
-		b.consumer.combiners.process.callers.Add(maxSingleHandles)
+		lookBusy(b.consumer, busy{Callers: maxSingleHandles, InFlight: 1000})
 		f.requireProcessed("b", b.handle(t.Context(), "b"))
 	})
 }
@@ -148,7 +147,7 @@ func TestCallThatLeavesAnUnsentBatchIsNeverApplied(t *testing.T) {
 func TestCallThatLeavesASentBatchDoesNotMakeTheOthersDuplicates(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		spy.edit.Store(new(func(*kvoncev1.Response) { time.Sleep(2 * grace.Period) }))
 		ctx, cancel := context.WithCancelCause(t.Context())
 		b := shareBatch(c)
@@ -165,7 +164,7 @@ func TestCallThatLeavesASentBatchDoesNotMakeTheOthersDuplicates(t *testing.T) {
 func TestSharedBatchWithALostResponseIsNeverReportedAsNotApplied(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		spy.edit.Store(new(func(r *kvoncev1.Response) {
 			r.Code, r.Result, r.Batch = kvoncev1.Code_ANSWER_GONE, nil, nil
 			_, err := f.Inbox().Pause(t.Context(), "c")
@@ -214,7 +213,7 @@ func TestHandleKeepsTheOrderOfAnEntity(t *testing.T) {
 func TestHandleSuspendsBatchesWhoseResponsesDoNotFit(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		f.store("large", strings.Repeat("x", 200<<10))
 		b := shareBatch(c)
 		for round := range 2 {
@@ -231,9 +230,9 @@ func TestHandleSuspendsBatchesWhoseResponsesDoNotFit(t *testing.T) {
 func TestHandleLeavesABacklogToTheRequestWindow(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.driver.Stop()
-		b := shareBatch(c)
-		c.client.committing.Add(20_000) // of other consumers
+		defer driverOf(clientOf(c)).Stop()
+		b := sharedBatch{consumer: c}
+		lookBusy(c, busy{Callers: maxSingleHandles, Committing: 20_000, InFlight: 1000, Lingers: true})
 		b.handle(t.Context(), "a")
 		b.handle(t.Context(), "b")
 		b.Wait()
@@ -244,9 +243,9 @@ func TestHandleLeavesABacklogToTheRequestWindow(t *testing.T) {
 func TestCallThatGaveUpIsNotMovedToANewRegistration(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer(WithTTL(5 * time.Second))
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		spy.dropFirst = true
-		_, err := c.client.Put(t.Context(), "connected", nil)
+		_, err := clientOf(c).Put(t.Context(), "connected", nil)
 		require.NoError(t, err)
 		closed := bufconn.Listen(1)
 		require.NoError(t, closed.Close())

@@ -24,8 +24,8 @@ func withLeases(t *testing.T, test func(*testing.T, *inboxFixture, *Consumer, *b
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.cluster.WaitRecords()
 		spied, spy := f.spiedConsumer()
-		defer spied.client.driver.Stop()
-		c := spied.client.Consumer("c", options...)
+		defer driverOf(clientOf(spied)).Stop()
+		c := clientOf(spied).Consumer("c", options...)
 		learnLevel(t, c)
 		test(t, f, c, spy)
 	})
@@ -57,14 +57,6 @@ type begun struct {
 	err   error
 }
 
-// shareGrants is like shareBatch, for Begin and Complete calls.
-func shareGrants(c *Consumer) *sharedBatch {
-	for _, b := range []*combiner{c.combiners.begin, c.combiners.complete} {
-		b.inFlight, b.lingers = 1000, true
-	}
-	return shareBatch(c)
-}
-
 func (b *sharedBatch) begin(ctx context.Context, key string) *begun {
 	out := new(begun)
 	b.Go(func() { out.grant, _, out.err = b.consumer.Begin(ctx, Message{Key: key}) })
@@ -74,7 +66,7 @@ func (b *sharedBatch) begin(ctx context.Context, key string) *begun {
 
 func (b *sharedBatch) complete(ctx context.Context, g *Grant, ops ...Op) *error {
 	err := new(error)
-	b.Go(func() { _, *err = g.Complete(ctx, b.consumer.client.Txn().Then(ops...)) })
+	b.Go(func() { _, *err = g.Complete(ctx, clientOf(b.consumer).Txn().Then(ops...)) })
 	synctest.Wait()
 	return err
 }
@@ -158,7 +150,7 @@ func TestCallsAreSentSinglyBelowTheSharingLevel(t *testing.T) {
 func TestLoneLeasedHandlerWaitsForNothing(t *testing.T) {
 	withLeases(t, func(t *testing.T, f *inboxFixture, c *Consumer, spy *batchSpy) {
 		start := time.Now()
-		for key, consumer := range map[string]*Consumer{"handle": c, "run": c.forRun()} {
+		for key, consumer := range map[string]*Consumer{"handle": c, "run": forRun(c)} {
 			f.requireProcessed(key, handleOnce(t.Context(), consumer, Message{Key: key}, incrementOwnKey))
 		}
 		require.Less(t, time.Since(start), maxLinger)
@@ -168,7 +160,7 @@ func TestLoneLeasedHandlerWaitsForNothing(t *testing.T) {
 
 func TestBatchGrantsAMessageOnceAndFencesEachCompletion(t *testing.T) {
 	withLeases(t, func(t *testing.T, f *inboxFixture, c *Consumer, spy *batchSpy) {
-		b, ctx := shareGrants(c), t.Context()
+		b, ctx := shareBatch(c), t.Context()
 		old, rival, other := b.begin(ctx, "a"), b.begin(ctx, "a"), b.begin(ctx, "b")
 		b.Wait()
 		require.ErrorIs(t, rival.err, ErrInProgress)
@@ -200,12 +192,13 @@ func TestBatchedLeaseCountsFromBeforeItsBatchWasSent(t *testing.T) {
 					r.Code, r.Result, r.Batch = kvoncev1.Code_ANSWER_GONE, nil, nil
 				}
 			}))
-			b, sent := shareGrants(c), time.Now().Add(maxLinger)
+			b, sent := shareBatch(c), time.Now().Add(maxLinger)
 			results := []*begun{b.begin(t.Context(), "a"), b.begin(t.Context(), "b")}
 			b.Wait()
 			for _, r := range results {
 				require.NoError(t, r.err, name)
-				require.LessOrEqual(t, r.grant.deadline.Sub(sent), lease, name)
+				<-r.grant.Context().Done()
+				require.LessOrEqual(t, time.Since(sent), lease, name)
 				require.EqualValues(t, 1, r.grant.Attempt(), name)
 			}
 			require.EqualValues(t, 2, spy.begins.Load())
@@ -225,12 +218,12 @@ func TestGrantIsReleasedIfItsCallerHasLeftTheBatch(t *testing.T) {
 			for _, key := range leaving {
 				contexts[key] = ctx
 			}
-			b, results := shareGrants(c), map[string]*begun{}
+			b, results := shareBatch(c), map[string]*begun{}
 			for _, key := range []string{"a", "b", "c"} {
 				results[key] = b.begin(contexts[key], key)
 			}
 			b.Wait()
-			require.NoError(t, c.client.Close(t.Context()))
+			require.NoError(t, clientOf(c).Close(t.Context()))
 			for key, r := range results {
 				if contexts[key] == ctx {
 					require.Equal(t, Unknown, OutcomeOf(r.err))
@@ -249,7 +242,7 @@ func TestBeginThatLeavesAnUnsentBatchGetsNoGrant(t *testing.T) {
 	withLeases(t, func(t *testing.T, f *inboxFixture, c *Consumer, _ *batchSpy) {
 		f.stopServing()
 		synctest.Wait()
-		b := shareGrants(c)
+		b := shareBatch(c)
 		staying, leaving := b.begin(t.Context(), "staying"), b.begin(within(t, time.Second), "leaving")
 		time.Sleep(2 * time.Second)
 		f.serve()
@@ -263,7 +256,7 @@ func TestBeginThatLeavesAnUnsentBatchGetsNoGrant(t *testing.T) {
 
 func TestRejectedBatchOfCompletionsCountsNoFailure(t *testing.T) {
 	withLeases(t, func(t *testing.T, f *inboxFixture, c *Consumer, spy *batchSpy) {
-		b := shareGrants(c)
+		b := shareBatch(c)
 		good := b.handle(t.Context(), "good")
 		bad := b.handle(t.Context(), "bad", OpPut(strings.Repeat("k", 5000), nil))
 		b.Wait()
@@ -272,15 +265,4 @@ func TestRejectedBatchOfCompletionsCountsNoFailure(t *testing.T) {
 		require.EqualValues(t, 2, spy.completes.Load())
 		require.Equal(t, []uint64{1, 0}, []uint64{f.recordOf("good").Attempts, f.recordOf("good").Failures})
 	})
-}
-
-func TestOverloadMayShedABatchOnlyIfItMayShedEachCall(t *testing.T) {
-	soon, late := time.Unix(1, 0), time.Unix(2, 0)
-	for want, deadlines := range map[time.Time][]time.Time{late: {soon, late, soon}, {}: {soon, {}, late}} {
-		var g group
-		for _, deadline := range deadlines {
-			g.add(nil, deadline)
-		}
-		require.Equal(t, want, g.deadline)
-	}
 }

@@ -15,7 +15,7 @@ import (
 
 func TestCallerThatLeavesABatchDoesNotSuspendBatching(t *testing.T) {
 	withLeases(t, func(t *testing.T, f *inboxFixture, c *Consumer, spy *batchSpy) {
-		b := shareGrants(c)
+		b := shareBatch(c)
 		ctx, cancel := context.WithCancel(t.Context())
 		b.begin(t.Context(), "a")
 		b.begin(ctx, "b")
@@ -75,12 +75,12 @@ func TestRepeatedBeginIsNotBlockedByItsOwnLostCall(t *testing.T) {
 				f.cluster.WaitRecords()
 				outage := &beginOutage{end: make(chan struct{})}
 				client := f.connect(WithDialOptions(grpc.WithChainStreamInterceptor(outage.intercept)))
-				defer client.driver.Stop()
+				defer driverOf(client).Stop()
 				c := client.Consumer("c", WithExternal(0))
 				learnLevel(t, c)
 				b := &sharedBatch{consumer: c}
 				if batched {
-					b = shareGrants(c)
+					b = shareBatch(c)
 				}
 
 				leaving := b.begin(within(t, 200*time.Millisecond), "m")

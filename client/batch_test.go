@@ -112,7 +112,7 @@ func TestProcessBatchFailsMessagesSeparatelyAndKeepsEntityOrder(t *testing.T) {
 		for want, spoil := range map[error]func([]BatchItem){
 			ErrCompareFailed: func(b []BatchItem) { b[2].Txn.If(ModRevision("absent").Equals(1)) },
 			ErrKeyTooLong:    func(b []BatchItem) { b[2].Message.Key = strings.Repeat("k", 5000) },
-			ErrInvalid:       func(b []BatchItem) { b[2].Txn.invalid = errInjected },
+			ErrInvalid:       func(b []BatchItem) { b[2].Txn.Then(OpPut("k", nil, TTL(-time.Second))) },
 			ErrTooLarge:      func(b []BatchItem) { b[2].Result = make([]byte, 3<<20) },
 			ErrKeyEmpty:      func(b []BatchItem) { b[2].Txn.Then(OpPut("", large)); b[3].Txn.Then(OpPut("next request", large)) },
 		} {
@@ -136,7 +136,7 @@ func TestProcessBatchFailsMessagesSeparatelyAndKeepsEntityOrder(t *testing.T) {
 func TestProcessBatchSplitsAndResendsWhatHadNoSpace(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		f.set("client_answer_bytes", 64<<10)
 		items := f.counting(1010)
 		items[0].Result, items[500].Result, items[1009].Result = make([]byte, 40<<10), make([]byte, 40<<10), make([]byte, 70<<10)
@@ -154,7 +154,7 @@ func TestProcessBatchNeverReportsACommittedMessageAsNotApplied(t *testing.T) {
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_ANSWER_GONE, kvoncev1.Code_SEQUENCE_REUSED} { // resent together, and singly
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			c, spy := f.spiedConsumer()
-			defer c.client.driver.Stop()
+			defer driverOf(clientOf(c)).Stop()
 			spy.edit.Store(new(func(r *kvoncev1.Response) {
 				r.Code, r.Result, r.Batch = code, nil, nil
 				_, err := f.Inbox().Pause(t.Context(), "c")
@@ -173,12 +173,12 @@ func TestProcessBatchNeverReportsACommittedMessageAsNotApplied(t *testing.T) {
 func TestDeniedMessageDoesNotStallItsBatchAfterALostAttempt(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.enableAuthentication()
-		defer f.driver.Stop()
+		defer driverOf(f.Client).Stop()
 		f.changeAccess(&kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_SetRole{SetRole: &kvoncev1.Role{Name: "worker",
 			Grants: []*kvoncev1.Grant{{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte("count")},
 				{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Name: []byte("c")}}}}})
 		c, spy := f.spiedConsumer(WithToken(f.issueToken("worker", 0)))
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		spy.dropFirst = true
 		items := f.counting(4)
 		items[1].Txn.Then(OpPut("denied", nil))
@@ -192,13 +192,13 @@ func TestDeniedMessageDoesNotStallItsBatchAfterALostAttempt(t *testing.T) {
 func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		var calls atomic.Int64
 		for round := 1; spy.batches.Load() == 0; round++ { // the scheduler decides what finishes together
 			require.Less(t, round, 50)
 			source := sourcetest.New(t)
 			source.Publish(fmt.Sprint(round, "/"), 100, Envelope{})
-			runUntilEmpty(t, c.client.Consumer("c", WithoutLease(), WithMaxAttempts(1)), source,
+			runUntilEmpty(t, clientOf(c).Consumer("c", WithoutLease(), WithMaxAttempts(1)), source,
 				preceded(func() { calls.Add(1) }, applying(OpIncrement("count", 1))), WithConcurrency(64))
 			require.Empty(t, source.Keys("dead"))
 			require.EqualValues(t, 100*round, calls.Load())
@@ -208,69 +208,10 @@ func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 	})
 }
 
-func gatherMessages(b *combiner, messages int) (g *group, waited time.Duration) {
-	for range messages {
-		g, _ = b.join(&kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}}, time.Time{})
-	}
-	start := time.Now()
-	b.gather(g)
-	return g, time.Since(start)
-}
-
-func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		b := f.Consumer("c").forRun().combiners.process
-		first, waited := gatherMessages(b, 3)
-		require.Zero(t, waited, "an idle consumer")
-		second, waited := gatherMessages(b, 1)
-		require.Equal(t, maxLinger, waited)
-		third, waited := gatherMessages(b, 4)
-		require.Zero(t, waited, "as many as are in flight")
-		time.AfterFunc(time.Millisecond, func() { b.finish(first, nil); b.finish(second, nil); b.finish(third, nil) })
-		_, waited = gatherMessages(b, 1)
-		require.Equal(t, time.Millisecond, waited)
-	})
-}
-
-func TestCombinerDoesNotWaitForADistantCluster(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		b := f.Consumer("c").forRun().combiners.process
-		gatherMessages(b, 10) // stays in flight
-		for _, step := range []struct{ roundTrip, wantWait time.Duration }{
-			{2 * maxLinger, maxLinger}, // The distance is not known yet.
-			{maxLinger / 2, 0},
-			{2 * maxLinger, maxLinger},
-			{2 * maxLinger, maxLinger}, // A slow response from a nearby cluster is due to load.
-		} {
-			g, waited := gatherMessages(b, 1)
-			require.Equal(t, step.wantWait, waited)
-			time.Sleep(step.roundTrip)
-			b.finish(g, nil)
-		}
-	})
-}
-
-func TestFailedRequestDoesNotMakeADistantClusterLookNear(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		b := f.Consumer("c").forRun().combiners.process
-		gatherMessages(b, 10) // stays in flight
-		g, _ := gatherMessages(b, 1)
-		time.Sleep(2 * maxLinger)
-		b.finish(g, nil)
-
-		ctx, cancel := context.WithCancel(t.Context())
-		cancel()
-		_, failure := b.submit(ctx, &kvoncev1.BatchMessage{MessageKey: []byte("k"), Process: &kvoncev1.Process{}})
-		require.NotNil(t, failure)
-		_, waited := gatherMessages(b, 1)
-		require.Zero(t, waited)
-	})
-}
-
 func TestProcessBatchContinuesInBatchesAfterAnOversizedResponse(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		f.set("client_answer_bytes", 64<<10)
 		items := f.counting(4)
 		items[0].Result = make([]byte, 70<<10)
@@ -282,7 +223,7 @@ func TestProcessBatchContinuesInBatchesAfterAnOversizedResponse(t *testing.T) {
 func TestProcessBatchDoesNotResendItsTailForEachMessageThatFits(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		f.set("client_answer_bytes", 64<<10)
 		f.store("large", strings.Repeat("x", 40<<10))
 		items := f.counting(30)
@@ -355,7 +296,7 @@ func TestLargeResponsesArriveOnASlowLink(t *testing.T) {
 func TestLargeBatchResponseArrivesOnASlowLink(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer c.client.driver.Stop()
+		defer driverOf(clientOf(c)).Stop()
 		f.store("large", strings.Repeat("x", 80<<10)) // three values fit into one response
 		items := f.counting(3)
 		for _, item := range items {

@@ -87,7 +87,7 @@ func TestBugR3R4UnresolvedWriteIsNotResentUnderNewIdentity(t *testing.T) {
 		for range 2 {
 			require.Equal(t, Unknown, OutcomeOf(<-failed))
 		}
-		require.NoError(t, c.put(testCtx(t), "next"))
+		require.NoError(t, put(testCtx(t), c, "next"))
 		require.NotEqual(t, old, c.ClientID())
 		for _, s := range f.requests(isIncrement) {
 			require.Equal(t, old, s.client)
@@ -103,15 +103,15 @@ func isIncrement(r *kvoncev1.Request) bool { return r.GetWrite().GetCommand().Ge
 func TestBugC9RequestTimeoutDoesNotCloseTheSession(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
-	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), c, "k"))
 	id := c.ClientID()
 	late := make(chan struct{})
 	f.setScript(writes(always(action{apply: true, until: late})))
-	u := requireUnknown(t, put(c, "late"))
+	u := requireUnknown(t, putting(c, "late"))
 	close(late)
 	_, err := u.Wait(testCtx(t))
 	require.NoError(t, err)
-	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), c, "k"))
 	require.Equal(t, id, c.ClientID())
 	require.Empty(t, f.registry.view().closes)
 }
@@ -134,7 +134,7 @@ func TestBugC10ClientFailsPromptlyAfterClusterLosesState(t *testing.T) {
 		require.Equal(t, Unknown, OutcomeOf(err))
 		require.Less(t, time.Since(began), 5*time.Second)
 		attempts := len(f.requests(isIncrement))
-		require.NoError(t, c.put(testCtx(t), "next"))
+		require.NoError(t, put(testCtx(t), c, "next"))
 		require.Len(t, f.requests(isIncrement), attempts, "the increment must not be resent")
 	})
 }

@@ -16,7 +16,7 @@ func withBusyNode(t *testing.T, keepalive action, test func(*testing.T, *fakeClu
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		c := f.open()
-		require.NoError(t, c.put(testCtx(t), "k"))
+		require.NoError(t, put(testCtx(t), c, "k"))
 		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
 			if isTouch(r) {
 				return keepalive
@@ -27,27 +27,23 @@ func withBusyNode(t *testing.T, keepalive action, test func(*testing.T, *fakeClu
 	})
 }
 
-func currentStream(c *Client) *stream {
-	c.driver.mu.Lock()
-	defer c.driver.mu.Unlock()
-	return c.driver.engine.stream
-}
+func currentStream(c *Client) <-chan struct{} { return driverOf(c).State().Stream }
 
 // requireLeavesAfter checks that the client gives up its stream at the first check after the limit.
 func requireLeavesAfter(t *testing.T, c *Client, limit time.Duration) {
 	t.Helper()
 	began := time.Now()
 	select {
-	case <-currentStream(c).retiredCh:
+	case <-currentStream(c):
 	case <-time.After(time.Minute):
 	}
 	require.GreaterOrEqual(t, time.Since(began), limit)
-	require.LessOrEqual(t, time.Since(began), limit+c.config.timing.check)
+	require.LessOrEqual(t, time.Since(began), limit+CheckInterval)
 }
 
 func TestWriteWaitsForABusyNodeUntilTheResponseLimit(t *testing.T) {
 	withBusyNode(t, serve, func(t *testing.T, f *fakeCluster, c *Client) {
-		go func() { _ = c.put(t.Context(), "k") }()
+		go func() { _ = put(t.Context(), c, "k") }()
 		requireLeavesAfter(t, c, 15*time.Second)
 		require.LessOrEqual(t, len(f.requests(isTouch)), 16, "at most one probe per second")
 	})
@@ -57,7 +53,7 @@ func TestOnlyACommittedProbeExtendsTheWait(t *testing.T) {
 	for name, keepalive := range map[string]action{"silent": ignore, "refusing": refuse(kvoncev1.Code_BUSY)} {
 		t.Run(name, func(t *testing.T) {
 			withBusyNode(t, keepalive, func(t *testing.T, _ *fakeCluster, c *Client) {
-				go func() { _ = c.put(t.Context(), "k") }()
+				go func() { _ = put(t.Context(), c, "k") }()
 				requireLeavesAfter(t, c, 2*time.Second)
 			})
 		})
@@ -66,7 +62,7 @@ func TestOnlyACommittedProbeExtendsTheWait(t *testing.T) {
 
 func TestClientLeavesABusyNodeThatStopsCommitting(t *testing.T) {
 	withBusyNode(t, serve, func(t *testing.T, f *fakeCluster, c *Client) {
-		go func() { _ = c.put(t.Context(), "k") }()
+		go func() { _ = put(t.Context(), c, "k") }()
 		require.Eventually(t, func() bool { return len(f.requests(isTouch)) == 4 }, time.Minute, time.Millisecond)
 		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return ignore })
 		requireLeavesAfter(t, c, 2*time.Second)
@@ -75,7 +71,7 @@ func TestClientLeavesABusyNodeThatStopsCommitting(t *testing.T) {
 
 func TestProbesDoNotExtendTheWaitOfARead(t *testing.T) {
 	withBusyNode(t, serve, func(t *testing.T, _ *fakeCluster, c *Client) {
-		go func() { _ = c.put(t.Context(), "k") }()
+		go func() { _ = put(t.Context(), c, "k") }()
 		time.Sleep(4 * time.Second)
 		go func() { _, _ = c.Get(t.Context(), "k") }()
 		requireLeavesAfter(t, c, 2*time.Second)
@@ -97,12 +93,10 @@ func TestOwnerOfAnEphemeralKeyStaysOnABusyNode(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeCluster(t, 1)
 			c := f.open(WithTTL(ttl))
-			require.NoError(t, c.put(testCtx(t), "k"))
-			c.driver.mu.Lock()
-			c.driver.lifetimeLocked(c.driver.engine.id)
-			c.driver.mu.Unlock()
+			require.NoError(t, put(testCtx(t), c, "k"))
+			driverOf(c).MarkOwner()
 			f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action { return action{apply: isTouch(r)} })
-			go func() { _ = c.put(t.Context(), "k") }()
+			go func() { _ = put(t.Context(), c, "k") }()
 			requireLeavesAfter(t, c, 15*time.Second)
 		})
 	}

@@ -46,6 +46,3 @@ func TestPutGetDelete(t *testing.T) {
 	require.ErrorContains(t, err, "key not found")
 	require.NoError(t, c.Close(ctx))
 }
-
-// withTiming replaces the internal timeouts.
-func withTiming(t timing) Option { return func(c *config) { c.timing = t } }

@@ -16,7 +16,7 @@ import (
 func TestCloseDeregistersWithoutATombstone(t *testing.T) {
 	f := newFakeCluster(t, 3)
 	c := f.open()
-	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), c, "k"))
 	require.NoError(t, c.Close(testCtx(t)))
 	require.Len(t, f.registry.view().closes, 1)
 	require.EqualValues(t, 2, f.registry.view().closes[0].GetFirstOutstanding())
@@ -49,7 +49,7 @@ func TestCloseIsRetriedAfterLostResponse(t *testing.T) {
 	isClose := func(r *kvoncev1.Request) bool { return r.GetClose() != nil }
 	f.setScript(once(isClose, always(applyAndDisconnect)))
 	c := f.open()
-	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), c, "k"))
 	require.NoError(t, c.Close(testCtx(t)))
 	require.Len(t, f.requests(isClose), 2)
 }
@@ -61,10 +61,10 @@ func TestCloseWaitsForAbandonedWrites(t *testing.T) {
 		release := make(chan struct{})
 		f.setScript(writes(always(action{apply: true, until: release})))
 		c := f.open()
-		u := requireUnknown(t, put(c, "k"))
+		u := requireUnknown(t, putting(c, "k"))
 		closed := make(chan error, 1)
 		go func() { closed <- c.Close(testCtx(t)) }()
-		require.Eventually(t, func() bool { return c.closing.Load() }, testTimeout, time.Millisecond)
+		require.Eventually(t, func() bool { return driverOf(c).State().Closing }, testTimeout, time.Millisecond)
 		close(release)
 		require.NoError(t, <-closed)
 		require.False(t, f.registry.view().closes[0].GetUnresolved())
@@ -80,9 +80,9 @@ func TestCloseReportsUnresolvedWrites(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.setScript(writes(always(ignore)))
 		c := f.open()
-		u := requireUnknown(t, put(c, "given up"))
+		u := requireUnknown(t, putting(c, "given up"))
 		waiting := make(chan error, 1)
-		go func() { waiting <- c.put(testCtx(t), "waiting") }()
+		go func() { waiting <- put(testCtx(t), c, "waiting") }()
 		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 2 }, testTimeout, time.Millisecond)
 		id := c.ClientID()
 
@@ -116,15 +116,11 @@ func TestCloseNeverHangs(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakeCluster(t, 1)
 				c := f.open()
-				require.NoError(t, c.put(testCtx(t), "k"))
+				require.NoError(t, put(testCtx(t), c, "k"))
 				injectFault(f)
 				waiting := make(chan error, 1)
-				go func() { waiting <- c.put(testCtx(t), "k") }()
-				require.Eventually(t, func() bool {
-					c.driver.mu.Lock()
-					defer c.driver.mu.Unlock()
-					return c.driver.engine.open == 1
-				}, testTimeout, time.Millisecond)
+				go func() { waiting <- put(testCtx(t), c, "k") }()
+				require.Eventually(t, func() bool { return driverOf(c).State().Open == 1 }, testTimeout, time.Millisecond)
 				began := time.Now()
 				again := make(chan error, 1)
 				go func() { again <- c.Close(within(t, 50*time.Millisecond)) }()
@@ -145,12 +141,8 @@ func TestCloseFailsRefusedWritesAsNotApplied(t *testing.T) {
 		f.setScript(writes(func() action { return refuseFor(time.Minute) }))
 		c := f.open()
 		waiting := make(chan error, 1)
-		go func() { waiting <- c.put(context.WithoutCancel(t.Context()), "k") }()
-		require.Eventually(t, func() bool {
-			c.driver.mu.Lock()
-			defer c.driver.mu.Unlock()
-			return c.driver.engine.resends.Len() == 1
-		}, testTimeout, time.Millisecond)
+		go func() { waiting <- put(context.WithoutCancel(t.Context()), c, "k") }()
+		require.Eventually(t, func() bool { return driverOf(c).State().Resends == 1 }, testTimeout, time.Millisecond)
 		require.NoError(t, c.Close(within(t, 100*time.Millisecond)))
 		err := <-waiting
 		require.ErrorIs(t, err, ErrClosed)
@@ -164,7 +156,7 @@ func TestOpenRejectsInvalidOptions(t *testing.T) {
 		"empty endpoints":    WithEndpoints("", " , "),
 		"the HTTP port":      WithEndpoints("a:1", "http://127.0.0.1:4301/"),
 		"a pinned HTTP port": WithPinnedEndpoints("http://127.0.0.1:4301/"),
-		"a long name":        WithName(string(make([]byte, maxNameBytes+1))),
+		"a long name":        WithName(string(make([]byte, MaxNameBytes+1))),
 		"invalid UTF-8":      WithName("\xff"),
 		"a negative ttl":     WithTTL(-1),
 		"a tiny ttl":         WithTTL(time.Microsecond),
@@ -186,21 +178,17 @@ func TestG10CloseOfAnExpiredClientKeepsItsJournal(t *testing.T) {
 		return serve
 	})
 	c := f.open(WithJournal(path))
-	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
+	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
 	id := c.ClientID()
 	f.registry.expire()
-	go func() { _ = c.put(testCtx(t), "k") }() // This write makes the client notice that it has expired.
-	require.Eventually(t, func() bool {
-		c.driver.mu.Lock()
-		defer c.driver.mu.Unlock()
-		return c.driver.engine.id.ended
-	}, testTimeout, time.Millisecond)
+	go func() { _ = put(testCtx(t), c, "k") }() // This write makes the client notice that it has expired.
+	require.Eventually(t, func() bool { return driverOf(c).State().Ended }, testTimeout, time.Millisecond)
 	var unresolved *UnresolvedError
 	require.ErrorAs(t, c.Close(within(t, 50*time.Millisecond)), &unresolved)
 	require.Equal(t, id, unresolved.ClientID)
 
 	f.setScript(nil)
-	_, err := f.open(WithJournal(path)).incr(testCtx(t), "a")
+	_, err := incr(testCtx(t), f.open(WithJournal(path)), "a")
 	require.ErrorIs(t, err, ErrAnswerGone)
 	require.Equal(t, "1", string(f.registry.view().keys["n"]))
 }

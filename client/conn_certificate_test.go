@@ -81,9 +81,9 @@ func withCertifiedClient(f *inboxFixture, ca testCA, test func(*certifiedClient)
 	c.ports.dial = func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
 	var err error
 	c.Client, err = Open(t.Context(), append([]Option{WithPinnedEndpoints("127.0.0.1:1"), WithTLS(config),
-		c.ports.option(), WithLogger(slog.New(slog.NewTextHandler(&c.log, nil)))}, more...)...)
+		WithDialOptions(c.ports.dialer()), WithLogger(slog.New(slog.NewTextHandler(&c.log, nil)))}, more...)...)
 	require.NoError(t, err)
-	defer c.driver.Stop()
+	defer driverOf(c.Client).Stop()
 	test(c)
 }
 
@@ -127,7 +127,7 @@ func TestWatchesUseTheCertificateOfANewUser(t *testing.T) {
 					time.Sleep(15 * time.Second)
 					require.NoError(t, listConsistently(testCtx(t), c.Client))
 					require.EqualValues(t, 2, c.ports.dials.Load(), "all watches share the new connection")
-					require.NoError(t, c.put(testCtx(t), "k"))
+					require.NoError(t, put(testCtx(t), c.Client, "k"))
 					for _, watch := range watches {
 						require.NoError(t, receiveSoon(t, watch))
 					}
@@ -182,7 +182,7 @@ func TestRejectedCertificateIsNamedAndRetriedUntilItIsRenewed(t *testing.T) {
 
 			c.certificate.Store(ca.issue(t, "anna"))
 			time.Sleep(5 * time.Second)
-			require.NoError(t, c.put(testCtx(t), "k"))
+			require.NoError(t, put(testCtx(t), c.Client, "k"))
 			require.NoError(t, receiveSoon(t, watch))
 		})
 	})
@@ -222,7 +222,7 @@ func TestBrokenPipeDoesNotHideAnExpiredCertificate(t *testing.T) {
 			return &resetConn{Conn: conn}, err
 		}
 		c := newFakeCluster(t, 1).open(WithTLS(config), WithDialOptions(grpc.WithContextDialer(dial)))
-		require.ErrorContains(t, c.put(within(t, time.Second), "k"), `the client certificate "anna" `+
+		require.ErrorContains(t, put(within(t, time.Second), c, "k"), `the client certificate "anna" `+
 			`(issuer "kvonce authority of test", valid until 2002-01-01T00:00:00Z): remote error: tls: expired certificate`)
 		time.Sleep(time.Second) // lets delayed reads finish, in virtual time
 	})

@@ -24,7 +24,7 @@ func putFromEach(t *testing.T, count int, open func() *Client) (clients []*Clien
 	for range count {
 		c := open()
 		clients = append(clients, c)
-		writers.Go(func() { assert.NoError(t, c.put(within(t, time.Minute), "k")) })
+		writers.Go(func() { assert.NoError(t, put(within(t, time.Minute), c, "k")) })
 	}
 	writers.Wait()
 	return clients
@@ -110,8 +110,8 @@ func TestNodesShareTheHandshakesOfAFleetThatStarts(t *testing.T) {
 func TestClientThatStaysWithAFollowerSurvivesAFailover(t *testing.T) {
 	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
 		leader := cluster.Leader()
-		ports := &busyPorts{dial: n.dial, delay: func(int64) time.Duration { return crowdedHandshake }}
-		c := n.open(WithEndpoints(routeAll(cluster, n)...), ports.option())
+		ports := &busyPorts{dial: n.dial, delay: func(int64) time.Duration { return CrowdedHandshake }}
+		c := n.open(WithEndpoints(routeAll(cluster, n)...), WithDialOptions(ports.dialer()))
 		_, err := c.Increment(testCtx(t), "n", 1)
 		require.NoError(t, err)
 		require.NotEqual(t, leader.ID, connectedNode(c))
@@ -126,7 +126,7 @@ func TestClientThatStaysWithAFollowerSurvivesAFailover(t *testing.T) {
 // slowFirstHandshakes makes a new client meet a crowd at each of three nodes.
 func slowFirstHandshakes(n int64) time.Duration {
 	if n <= 3 {
-		return crowdedHandshake
+		return CrowdedHandshake
 	}
 	return 0
 }
@@ -135,8 +135,8 @@ func TestClientInACrowdPostponesItsStandbys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		ports := &busyPorts{dial: f.dial, delay: slowFirstHandshakes}
-		c := asIfEncrypted(f.open(ports.option()))
-		require.NoError(t, c.put(testCtx(t), "k"))
+		c := asIfEncrypted(f.open(WithDialOptions(ports.dialer())))
+		require.NoError(t, put(testCtx(t), c, "k"))
 		time.Sleep(25 * time.Second)
 		require.EqualValues(t, 1, ports.open.Load())
 
@@ -149,13 +149,13 @@ func TestClientInACrowdWaitsOutAnElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		ports := &busyPorts{dial: f.dial, delay: slowFirstHandshakes}
-		c := f.open(ports.option())
-		require.NoError(t, c.put(testCtx(t), "k"))
+		c := f.open(WithDialOptions(ports.dialer()))
+		require.NoError(t, put(testCtx(t), c, "k"))
 		dials, writes := ports.dials.Load(), len(f.requests(isWrite))
 
 		f.setLeader("")
 		time.AfterFunc(3*time.Second, func() { f.setLeader("n1") })
-		require.NoError(t, c.put(within(t, 6*time.Second), "k"))
+		require.NoError(t, put(within(t, 6*time.Second), c, "k"))
 		require.Equal(t, dials, ports.dials.Load())
 		require.Less(t, len(f.requests(isWrite))-writes, 8)
 	})
@@ -166,13 +166,13 @@ func TestClientInACrowdLeavesANodeThatStaysWithoutALeader(t *testing.T) {
 		options []PutOption
 		limit   time.Duration
 	}{
-		"after its patience":        {nil, crowdPatience + 3*time.Second},
+		"after its patience":        {nil, CrowdPatience + 3*time.Second},
 		"at once, if it owns a key": {[]PutOption{Ephemeral()}, time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeCluster(t, 3)
 			ports := &busyPorts{dial: f.dial, delay: slowFirstHandshakes}
-			c := f.open(ports.option())
+			c := f.open(WithDialOptions(ports.dialer()))
 			_, err := c.Put(testCtx(t), "k", nil, test.options...)
 			require.NoError(t, err)
 
@@ -183,7 +183,7 @@ func TestClientInACrowdLeavesANodeThatStaysWithoutALeader(t *testing.T) {
 				}
 				return serve
 			})
-			require.NoError(t, c.put(within(t, test.limit), "k"), name)
+			require.NoError(t, put(within(t, test.limit), c, "k"), name)
 		})
 	}
 }

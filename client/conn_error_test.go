@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -65,4 +66,11 @@ func TestOpenRejectsMalformedToken(t *testing.T) {
 		require.ErrorContains(t, err, "malformed token")
 		require.NotContains(t, err.Error(), "kvonce_A")
 	}
+}
+
+func TestRejectionNamesTheUnreachableLeader(t *testing.T) {
+	e := newEngine(&config{Endpoints: []string{"a:1"}})
+	e.endpoints.markFailed("b:2", time.Now())
+	refusal := &kvoncev1.Response{Code: kvoncev1.Code_NOT_LEADER, Message: "it doesn't lead", Leader: &kvoncev1.Leader{ClientAddress: "b:2"}}
+	require.ErrorContains(t, e.rejectionError(newCall(kindRead, "get"), refusal), "it doesn't lead; the leader advertises b:2, which is unreachable")
 }

@@ -191,11 +191,7 @@ func TestSilentLearnedAddressesDoNotDelayTheConfiguredOne(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			// The load balancer drops the connection, and passes the next one to a follower.
 			n.route(tunnel, cluster.Others(cluster.Leader())[0])
-			c.driver.mu.Lock()
-			if c.driver.session != nil {
-				c.driver.session.cancel()
-			}
-			c.driver.mu.Unlock()
+			n.dropConnections()
 			_, err := c.Put(within(t, time.Second), "k", nil)
 			require.NoError(t, err, "round %d", i)
 		}
@@ -207,7 +203,7 @@ func TestClientReturnsToAnAddressThatFailedIfForwardingDoesNotWork(t *testing.T)
 	f.nodes[0].offersForwarding = true
 	f.setLeader("n2")
 	f.nodes[1].stop()
-	c := f.open(WithEndpoints(f.nodes[0].addr), func(c *config) { c.timing.check = time.Hour }) // no search in the background
+	c := f.open(WithEndpoints(f.nodes[0].addr), WithCheckInterval(time.Hour)) // no search in the background
 	_, err := c.Put(within(t, 200*time.Millisecond), "k", nil)
 	require.Error(t, err)
 	f.nodes[1].start()
@@ -261,10 +257,7 @@ func TestFailedConnectionIsRetriedWithoutWaitingForSilentAddresses(t *testing.T)
 		n.mu.Lock()
 		delete(n.routes, tunnel)
 		n.mu.Unlock()
-		c.driver.mu.Lock()
-		c.driver.engine.endpoints.suggest(advertised(cluster.Leader()), c.driver.engine.incarnation)
-		c.driver.session.cancel()
-		c.driver.mu.Unlock()
+		n.dropConnections()
 		time.Sleep(400 * time.Millisecond)
 		n.route(tunnel, follower)
 		_, err = c.Put(within(t, time.Second), "k", nil)
@@ -283,18 +276,17 @@ func TestLockHolderDoesNotReturnToAFollowerThatFailed(t *testing.T) {
 		lock, err := n.open(WithEndpoints(tunnel, second)).Lock(testCtx(t), "lock")
 		require.NoError(t, err)
 		time.Sleep(3 * time.Second) // The lock's watch starts, and learns the leader's address.
-		owner := lock.entry.owner
-		first := currentStream(owner)
-		require.Equal(t, tunnel, first.addr)
+		first, _ := ownerOf(lock).Connection()
+		require.Equal(t, tunnel, first)
 
 		cluster.Isolate(followers[0])
-		var next *stream
+		var next string
 		require.Eventually(t, func() bool {
-			next = currentStream(owner)
-			return next != nil && next != first
+			next, _ = ownerOf(lock).Connection()
+			return next != "" && next != first
 		}, time.Minute, 10*time.Millisecond)
-		require.Equal(t, second, next.addr)
-		time.Sleep(2 * lock.ttl())
+		require.Equal(t, second, next)
+		time.Sleep(2 * DefaultLockTTL)
 		require.NoError(t, lock.Unlock(testCtx(t)))
 	})
 }

@@ -15,7 +15,7 @@ import (
 
 // withLag makes a client measure the given wait for a CPU.
 func withLag(lag time.Duration) Option {
-	return func(c *config) { c.timing.yield = func() { time.Sleep(lag) } }
+	return WithYield(func() { time.Sleep(lag) })
 }
 
 // slowDial returns a dialer that takes the given time for each connection.
@@ -37,11 +37,9 @@ func TestLaggingClientDialsOnlyTheNodesThatItNeeds(t *testing.T) {
 			f.setLeader(leader)
 			f.nodes[0].offersForwarding = true
 			ports := &busyPorts{dial: slowDial(f, 3*time.Second)}
-			c := f.open(ports.option(), withLag(time.Second))
-			c.driver.mu.Lock()
-			c.driver.engine.hasConnected = true // A new client would stay with the follower.
-			c.driver.mu.Unlock()
-			require.NoError(t, c.put(within(t, time.Minute), "k"))
+			c := f.open(WithDialOptions(ports.dialer()), withLag(time.Second))
+			driverOf(c).MarkConnected() // A new client would stay with the follower.
+			require.NoError(t, put(within(t, time.Minute), c, "k"))
 			require.Equal(t, wantDials, ports.dials.Load())
 			require.Equal(t, leader, connectedNode(c))
 		})
@@ -53,13 +51,13 @@ func TestLaggingClientWaitsLongerForAResponse(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action { return action{apply: r.GetRegister() != nil} })
 		c := f.open(withLag(time.Second), WithEagerRegistration())
-		go func() { _ = c.put(t.Context(), "k") }()
+		go func() { _ = put(t.Context(), c, "k") }()
 		time.Sleep(time.Second)
 		stream := currentStream(c)
 		time.Sleep(3 * time.Second)
-		require.Same(t, stream, currentStream(c))
+		require.Equal(t, stream, currentStream(c))
 		time.Sleep(10 * time.Second)
-		require.NotSame(t, stream, currentStream(c), "lag must not keep a client on a dead node")
+		require.NotEqual(t, stream, currentStream(c), "lag must not keep a client on a dead node")
 	})
 }
 
@@ -78,7 +76,7 @@ func TestDeadFirstEndpointDelaysEachNewClientOnlyByTheStagger(t *testing.T) {
 				}))
 				began := time.Now()
 				putFromEach(t, 20, func() *Client { return f.open(dialer, withLag(lag)) })
-				require.LessOrEqual(t, time.Since(began), staggerDelay+(turnsPerHandshake+2)*lag)
+				require.LessOrEqual(t, time.Since(began), StaggerDelay+(TurnsPerHandshake+2)*lag)
 			})
 		}
 	}
@@ -91,9 +89,7 @@ func TestOnePauseBarelyExtendsTheWaitForADeadNode(t *testing.T) {
 		f.setLeader("n2")
 		f.nodes[0].silent = true
 		resumes := time.Now().Add(pause)
-		c := f.open(func(c *config) {
-			c.timing.yield = func() { time.Sleep(time.Until(resumes)) }
-		})
-		require.NoError(t, c.put(within(t, pause+time.Second), "k"))
+		c := f.open(WithYield(func() { time.Sleep(time.Until(resumes)) }))
+		require.NoError(t, put(within(t, pause+time.Second), c, "k"))
 	})
 }

@@ -100,22 +100,18 @@ func testRestoredClusterIsFollowedOnlyAtAConfiguredEndpoint(t *testing.T) {
 	c := f.open(WithEndpoints(f.nodes[0].addr))
 	_, err := c.Put(testCtx(t), "k", nil)
 	require.NoError(t, err)
-	cluster := func() string {
-		c.driver.mu.Lock()
-		defer c.driver.mu.Unlock()
-		return string(c.driver.engine.incarnation)
-	}
+	cluster := func() string { return string(driverOf(c).ClusterID()) }
 	original := cluster()
 
 	f.nodes[1].stop()
 	f.nodes[1].copied.Store(true)
 	f.nodes[1].start()
-	_, err = c.Put(within(t, 2*hintCooldown), "k", nil)
+	_, err = c.Put(within(t, 2*HintCooldown), "k", nil)
 	require.Error(t, err)
 	require.Equal(t, original, cluster())
 
-	f.nodes[0].stop()                           // as if a load balancer were restarted
-	go func() { _ = c.put(t.Context(), "k") }() // An idle client would not reconnect.
+	f.nodes[0].stop()                            // as if a load balancer were restarted
+	go func() { _ = put(t.Context(), c, "k") }() // An idle client would not reconnect.
 	require.Never(t, func() bool { return cluster() != original }, time.Second, time.Millisecond)
 
 	f.nodes[0].copied.Store(true)

@@ -93,11 +93,11 @@ func (n *clientNetwork) slowNames(cluster *memcluster.Cluster, delay time.Durati
 
 // callsOfEachKind holds one call for each way in which a client gets a connection.
 var callsOfEachKind = map[string]func(context.Context, *Client) error{
-	"write": func(ctx context.Context, c *Client) error { return c.put(ctx, "k") },
+	"write": func(ctx context.Context, c *Client) error { return put(ctx, c, "k") },
 	"watch": listConsistently,
 	"query": func(ctx context.Context, c *Client) error { return err1(c.Settings(ctx)) },
 	"status": func(ctx context.Context, c *Client) error {
-		return err1(c.Status(ctx, c.config.Endpoints[0]))
+		return err1(c.Status(ctx, driverOf(c).Config().Endpoints[0]))
 	},
 	"backup": func(ctx context.Context, c *Client) error {
 		backup, err := c.Snapshot(ctx)
@@ -149,8 +149,9 @@ func TestLookupThatEndsJustBeforeItsAttemptIsNotRepeated(t *testing.T) {
 	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
 		n.distant = tunnel
 		n.route(tunnel, cluster.Leader())
-		name := hostName(defaultTiming().welcome-time.Millisecond, tunnel)
-		require.NoError(t, n.openWithDNS(WithPinnedEndpoints(name)).put(within(t, time.Minute), "k"))
+		const welcomeTimeout = 2 * time.Second
+		name := hostName(welcomeTimeout-time.Millisecond, tunnel)
+		require.NoError(t, put(within(t, time.Minute), n.openWithDNS(WithPinnedEndpoints(name)), "k"))
 	})
 }
 
@@ -183,8 +184,8 @@ func TestClientDialsThePreferredAddressFamilyFirst(t *testing.T) {
 			return f.dial(ctx, addr)
 		}}
 		for range 20 {
-			c := f.open(ports.option(), WithEndpoints(hostName(0, f.nodes[0].addr, "[::1]:4101")))
-			require.NoError(t, c.put(testCtx(t), "k"))
+			c := f.open(WithDialOptions(ports.dialer()), WithEndpoints(hostName(0, f.nodes[0].addr, "[::1]:4101")))
+			require.NoError(t, put(testCtx(t), c, "k"))
 		}
 		require.Zero(t, wrong.Load())
 	})

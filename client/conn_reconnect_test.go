@@ -60,9 +60,7 @@ func TestClientTriesEndpointsInTurn(t *testing.T) {
 			}
 			return refuse(kvoncev1.Code_NOT_READY)
 		})
-		timing := defaultTiming()
-		timing.leaderless = 10 * time.Millisecond
-		r, err := f.open(withTiming(timing)).Put(testCtx(t), "k", nil)
+		r, err := f.open(WithLeaderless(10*time.Millisecond)).Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
 		require.Equal(t, "n3", r.Node)
 	})
@@ -91,7 +89,7 @@ func TestPinnedClientIgnoresLeaderHints(t *testing.T) {
 		f := newFakeCluster(t, 2)
 		f.setLeader("n2")
 		c := f.open(WithPinnedEndpoints(f.nodes[0].addr))
-		err := c.put(within(t, 100*time.Millisecond), "k")
+		err := put(within(t, 100*time.Millisecond), c, "k")
 		require.ErrorIs(t, err, ErrUnavailable)
 		require.Equal(t, NotApplied, OutcomeOf(err), err)
 		for _, s := range f.requests(func(*kvoncev1.Request) bool { return true }) {
@@ -114,19 +112,17 @@ func TestClientSkipsUnresponsiveEndpoint(t *testing.T) {
 		r, err := f.open().Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
 		require.Equal(t, "n2", r.Node)
-		require.Less(t, time.Since(began), defaultTiming().welcome)
+		require.Less(t, time.Since(began), WelcomeTimeout)
 	})
 }
 
 // If a hint names an unresponsive leader, the client falls back to the node that gave the hint.
 func TestClientFallsBackWhenHintedLeaderIsUnresponsive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		timing := defaultTiming()
-		timing.welcome = 50 * time.Millisecond
 		f := newFakeCluster(t, 2)
 		f.nodes[0].silent = true
 		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return serve })
-		r, err := f.open(withTiming(timing), WithEndpoints(f.nodes[1].addr)).Put(testCtx(t), "k", nil)
+		r, err := f.open(WithWelcome(50*time.Millisecond), WithEndpoints(f.nodes[1].addr)).Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
 		require.Equal(t, "n2", r.Node)
 	})
@@ -148,7 +144,7 @@ func TestCircularLeaderHintsCauseNoBusyLoop(t *testing.T) {
 		})
 		d := &countingDialer{f: f}
 		c := f.open(WithDialOptions(grpc.WithContextDialer(d.dial)))
-		err := c.put(within(t, 500*time.Millisecond), "k")
+		err := put(within(t, 500*time.Millisecond), c, "k")
 		require.Equal(t, NotApplied, OutcomeOf(err), err)
 		require.Less(t, d.dials.Load(), int64(15))
 		require.Less(t, len(f.requests(isRegister)), 15)
@@ -164,12 +160,12 @@ func TestReconnectBacksOff(t *testing.T) {
 		}
 		d := &countingDialer{f: f}
 		c := f.open(WithDialOptions(grpc.WithContextDialer(d.dial)))
-		err := c.put(within(t, 600*time.Millisecond), "k")
+		err := put(within(t, 600*time.Millisecond), c, "k")
 		require.ErrorIs(t, err, ErrUnavailable)
 		require.Less(t, d.dials.Load(), int64(20))
 		f.nodes[1].start()
 		f.setLeader("n2")
-		require.NoError(t, c.put(testCtx(t), "k"))
+		require.NoError(t, put(testCtx(t), c, "k"))
 	})
 }
 
@@ -192,10 +188,10 @@ func TestOldStreamIsDrained(t *testing.T) {
 		c := f.open(WithEndpoints(f.nodes[0].addr), WithEagerRegistration())
 		slow := make(chan error, 1)
 		ctx, cancel := context.WithCancel(t.Context())
-		go func() { slow <- c.put(ctx, "slow") }()
+		go func() { slow <- put(ctx, c, "slow") }()
 		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
 		f.setLeader("n2")
-		require.NoError(t, c.put(testCtx(t), "quick"), "this write makes the client switch nodes")
+		require.NoError(t, put(testCtx(t), c, "quick"), "this write makes the client switch nodes")
 		close(release)
 		require.NoError(t, <-slow)
 		cancel()

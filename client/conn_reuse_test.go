@@ -24,8 +24,8 @@ type busyPorts struct {
 	dials, open atomic.Int64
 }
 
-func (p *busyPorts) option() Option {
-	return WithDialOptions(grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+func (p *busyPorts) dialer() grpc.DialOption {
+	return grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 		n, ready := p.dials.Add(1), time.Now()
 		conn, err := p.dial(ctx, addr)
 		if err != nil {
@@ -37,7 +37,7 @@ func (p *busyPorts) option() Option {
 		p.open.Add(1)
 		closed := make(chan struct{})
 		return &queuedConn{conn, ready, closed, sync.OnceFunc(func() { p.open.Add(-1); close(closed) })}, nil
-	}))
+	})
 }
 
 type queuedConn struct {
@@ -68,7 +68,7 @@ func TestAttemptsKeepAnUnfinishedHandshake(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakeCluster(t, nodes)
 				ports := &busyPorts{dial: f.dial, delay: slowHandshake}
-				require.NoError(t, f.open(ports.option()).put(within(t, time.Minute), "k"))
+				require.NoError(t, put(within(t, time.Minute), f.open(WithDialOptions(ports.dialer())), "k"))
 				require.LessOrEqual(t, ports.dials.Load(), int64(3))
 				time.Sleep(20 * time.Second)
 				require.EqualValues(t, 1, ports.open.Load(), "only the session's connection stays open")
@@ -86,7 +86,7 @@ func TestQueriesAndWatchesKeepAnUnfinishedHandshake(t *testing.T) {
 			withLocks(t, func(t *testing.T, f *inboxFixture) {
 				ports := &busyPorts{delay: slowHandshake,
 					dial: func(ctx context.Context, _ string) (net.Conn, error) { return f.listener.Load().DialContext(ctx) }}
-				c, err := Open(t.Context(), WithPinnedEndpoints("127.0.0.1:1"), ports.option())
+				c, err := Open(t.Context(), WithPinnedEndpoints("127.0.0.1:1"), WithDialOptions(ports.dialer()))
 				require.NoError(t, err)
 				defer func() { require.NoError(t, c.Close(t.Context())) }()
 				require.NoError(t, call(within(t, time.Minute), c))
@@ -100,15 +100,15 @@ func TestRegistrationRedirectsAndElectionsReuseConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		ports := &busyPorts{dial: f.dial}
-		c := f.open(ports.option())
-		require.NoError(t, c.put(testCtx(t), "k"))
+		c := f.open(WithDialOptions(ports.dialer()))
+		require.NoError(t, put(testCtx(t), c, "k"))
 		require.EqualValues(t, 1, ports.dials.Load())
 
 		f.setLeader("nobody")
-		require.Error(t, c.put(within(t, 5*time.Second), "k"))
+		require.Error(t, put(within(t, 5*time.Second), c, "k"))
 		for _, leader := range []string{"n2", "n3", "n1"} {
 			f.setLeader(leader)
-			require.NoError(t, c.put(testCtx(t), "k"))
+			require.NoError(t, put(testCtx(t), c, "k"))
 		}
 		require.EqualValues(t, 3, ports.dials.Load())
 	})
@@ -122,9 +122,9 @@ func TestConnectionsToALeaderlessLoadBalancerAreBounded(t *testing.T) {
 		ports.dial = func(ctx context.Context, _ string) (net.Conn, error) {
 			return f.dial(ctx, f.nodes[ports.dials.Load()%3].addr)
 		}
-		c := f.open(ports.option(), WithPinnedEndpoints(tunnel))
+		c := f.open(WithDialOptions(ports.dialer()), WithPinnedEndpoints(tunnel))
 		for range 60 {
-			require.Error(t, c.put(within(t, time.Second), "k"))
+			require.Error(t, put(within(t, time.Second), c, "k"))
 			synctest.Wait()
 			require.LessOrEqual(t, ports.open.Load(), int64(4))
 		}
@@ -143,7 +143,7 @@ func TestClientEscapesFrozenNodesBehindLoadBalancers(t *testing.T) {
 					}
 					return 0
 				}}
-				require.NoError(t, f.open(ports.option()).put(within(t, time.Minute), "k"))
+				require.NoError(t, put(within(t, time.Minute), f.open(WithDialOptions(ports.dialer())), "k"))
 			})
 		})
 	}
@@ -160,12 +160,12 @@ func TestClientKeepsDialingWhileLoadBalancersChooseAnIsolatedNode(t *testing.T) 
 			}
 			choose(followers[0])
 			c := n.open(WithPinnedEndpoints(balancers...))
-			require.NoError(t, c.put(testCtx(t), "k"))
+			require.NoError(t, put(testCtx(t), c, "k"))
 			cluster.Isolate(followers[0])
 			require.Eventually(t, func() bool { return followers[0].Replica.Leader() == nil }, time.Minute, time.Millisecond)
-			require.Error(t, c.put(within(t, 4*time.Second), "k"))
+			require.Error(t, put(within(t, 4*time.Second), c, "k"))
 			choose(followers[1])
-			require.NoError(t, c.put(within(t, 2*time.Second), "k"))
+			require.NoError(t, put(within(t, 2*time.Second), c, "k"))
 		})
 	}
 }
@@ -174,9 +174,9 @@ func TestIdleClientReconnectsOnlyForACallOrKeepalive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		ports := &busyPorts{dial: f.dial}
-		c := f.open(ports.option(), WithTTL(5*time.Minute))
+		c := f.open(WithDialOptions(ports.dialer()), WithTTL(5*time.Minute))
 		for range 2 {
-			require.NoError(t, c.put(testCtx(t), "k"))
+			require.NoError(t, put(testCtx(t), c, "k"))
 			ports.dials.Store(0)
 			f.stop()
 			time.Sleep(8 * time.Second)
@@ -207,8 +207,8 @@ func TestRejectedCredentialsNeedANewConnectionOnlyWithoutAToken(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeCluster(t, 3)
 			ports := &busyPorts{dial: f.dial}
-			c := f.open(append(options, ports.option())...)
-			require.NoError(t, c.put(testCtx(t), "k"))
+			c := f.open(append(options, WithDialOptions(ports.dialer()))...)
+			require.NoError(t, put(testCtx(t), c, "k"))
 			var rejected atomic.Bool
 			f.setScript(func(*fakeNode, *kvoncev1.Request) action {
 				if rejected.Swap(true) {
@@ -216,7 +216,7 @@ func TestRejectedCredentialsNeedANewConnectionOnlyWithoutAToken(t *testing.T) {
 				}
 				return refuse(kvoncev1.Code_UNAUTHENTICATED)
 			})
-			require.NoError(t, c.put(testCtx(t), "k"))
+			require.NoError(t, put(testCtx(t), c, "k"))
 			require.Equal(t, wantDials, ports.dials.Load())
 		})
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
@@ -17,7 +18,7 @@ import (
 
 // asIfEncrypted gives a new client the standby addresses that it would have with TLS.
 func asIfEncrypted(c *Client) *Client {
-	c.driver.sessionConns.standby = standbyAddrs(&config{TLS: &tls.Config{}}, c.driver.engine.endpoints)
+	driverOf(c).UseStandbys()
 	return c
 }
 
@@ -29,14 +30,15 @@ func TestLeaderChangeNeedsNoHandshake(t *testing.T) {
 			addrs = append(addrs, advertised(m))
 		}
 		ports := &busyPorts{dial: n.dial}
-		c := asIfEncrypted(n.open(WithEndpoints(addrs...)))
-		ports.option()(c.config)
-		require.NoError(t, c.put(testCtx(t), "k"))
+		// Only a client with TLS keeps standbys, but these nodes use plain text.
+		plainText := WithDialOptions(grpc.WithTransportCredentials(insecure.NewCredentials()))
+		c := n.open(WithEndpoints(addrs...), WithTLS(&tls.Config{}), plainText, WithDialOptions(ports.dialer()))
+		require.NoError(t, put(testCtx(t), c, "k"))
 		time.Sleep(17 * time.Minute)
 		require.EqualValues(t, 3, ports.open.Load())
 		for range 3 {
 			require.NoError(t, cluster.Leader().TransferTo(testCtx(t), ""))
-			require.NoError(t, c.put(testCtx(t), "k"))
+			require.NoError(t, put(testCtx(t), c, "k"))
 			time.Sleep(20 * time.Second)
 		}
 		require.EqualValues(t, 3, ports.dials.Load())
@@ -48,8 +50,8 @@ func TestStandbyConnectionReturnsWithItsNode(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		f.nodes[2].stop()
 		ports := &busyPorts{dial: f.dial}
-		c := asIfEncrypted(f.open(ports.option()))
-		require.NoError(t, c.put(testCtx(t), "k"))
+		c := asIfEncrypted(f.open(WithDialOptions(ports.dialer())))
+		require.NoError(t, put(testCtx(t), c, "k"))
 		time.Sleep(5 * time.Second)
 		require.EqualValues(t, 1, ports.dials.Load(), "a short-lived client needs one connection")
 		time.Sleep(5 * time.Minute)
@@ -84,15 +86,15 @@ func TestSilentStandbyIsReplacedBeforeItIsNeeded(t *testing.T) {
 			}
 			return followers
 		})
-		c := asIfEncrypted(f.open(ports.option()))
-		require.NoError(t, c.put(testCtx(t), "k"))
+		c := asIfEncrypted(f.open(WithDialOptions(ports.dialer())))
+		require.NoError(t, put(testCtx(t), c, "k"))
 		time.Sleep(time.Minute)
 		followers.freeze()
 		time.Sleep(35 * time.Second)
 		require.EqualValues(t, 5, ports.dials.Load())
 		require.EqualValues(t, 3, ports.open.Load())
 		f.setLeader("n2")
-		require.NoError(t, c.put(within(t, 100*time.Millisecond), "k"))
+		require.NoError(t, put(within(t, 100*time.Millisecond), c, "k"))
 		require.EqualValues(t, 5, ports.dials.Load())
 	})
 }
@@ -104,24 +106,18 @@ func TestClosingADeadStandbyKeepsItsReplacement(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			return link
 		})
-		c := asIfEncrypted(f.open(ports.option()))
-		require.NoError(t, c.put(testCtx(t), "k"))
+		c := asIfEncrypted(f.open(WithDialOptions(ports.dialer())))
+		require.NoError(t, put(testCtx(t), c, "k"))
 		time.Sleep(time.Minute)
 
-		pool := c.driver.sessionConns
-		pool.mu.Lock()
-		standbys := pool.availableLocked(f.nodes[1].addr)
-		for _, conn := range standbys {
-			conn.retired = true // Unlike retireLocked, this leaves the moment of closing to the test.
-		}
-		pool.mu.Unlock()
-		require.Len(t, standbys, 1)
-		require.True(t, pool.dialMissingStandbys(0))
+		closeStandby := driverOf(c).RetireStandbys(f.nodes[1].addr)
+		require.Len(t, closeStandby, 1)
+		require.True(t, driverOf(c).DialMissingStandbys())
 		time.Sleep(time.Millisecond / 2)
-		standbys[0].closeIfUnused()
+		closeStandby[0]()
 
 		time.Sleep(time.Second)
-		require.False(t, pool.dialMissingStandbys(0))
+		require.False(t, driverOf(c).DialMissingStandbys())
 		require.EqualValues(t, 3, ports.open.Load())
 	})
 }
@@ -136,7 +132,7 @@ func TestProxyThatForbidsPingsOnStandbysCausesNoReconnectLoop(t *testing.T) {
 			n.start()
 		}
 		ports := &busyPorts{dial: f.dial}
-		require.NoError(t, f.open(ports.option(), WithTLS(ca.clientConfig(t))).put(testCtx(t), "k"))
+		require.NoError(t, put(testCtx(t), f.open(WithDialOptions(ports.dialer()), WithTLS(ca.clientConfig(t))), "k"))
 		time.Sleep(30 * time.Minute)
 		require.EqualValues(t, 3, ports.open.Load())
 		require.EqualValues(t, 5, ports.dials.Load(), "each standby is replaced once")
@@ -147,13 +143,13 @@ func TestClientReplacesConnectionsThatAFirewallHasForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, link := newFakeCluster(t, 3), &faultyLink{}
 		ports := throughLink(f, func(string) *faultyLink { return link })
-		c := asIfEncrypted(f.open(ports.option()))
-		require.NoError(t, c.put(testCtx(t), "k"))
+		c := asIfEncrypted(f.open(WithDialOptions(ports.dialer())))
+		require.NoError(t, put(testCtx(t), c, "k"))
 		time.Sleep(time.Minute)
 		require.EqualValues(t, 3, ports.open.Load())
-		require.NoError(t, c.put(testCtx(t), "k")) // Otherwise a ping could detect the fault first.
+		require.NoError(t, put(testCtx(t), c, "k")) // Otherwise a ping could detect the fault first.
 		link.freeze()
-		require.NoError(t, c.put(within(t, 3500*time.Millisecond), "k"))
+		require.NoError(t, put(within(t, 3500*time.Millisecond), c, "k"))
 		require.Greater(t, ports.dials.Load(), int64(3))
 	})
 }

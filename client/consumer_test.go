@@ -13,7 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -91,7 +90,7 @@ func TestG10InboxCallIsNotResentToAnotherCluster(t *testing.T) {
 	require.Equal(t, 1, f.effects(txn))
 }
 
-// If every response to an inbox call is lost, the call is resent maxResends times and then fails
+// If every response to an inbox call is lost, the call is resent MaxResends times and then fails
 // with outcome Unknown.
 func TestInboxCallHasUnknownOutcomeWhenAllResponsesAreLost(t *testing.T) {
 	f := newFakeCluster(t, 1)
@@ -99,7 +98,7 @@ func TestInboxCallHasUnknownOutcomeWhenAllResponsesAreLost(t *testing.T) {
 	_, err := f.open().Consumer("payments").Process(testCtx(t), payment, nil)
 	require.ErrorIs(t, err, ErrAnswerGone)
 	require.Equal(t, Unknown, OutcomeOf(err))
-	require.Len(t, f.requests(isWrite), maxResends+1)
+	require.Len(t, f.requests(isWrite), MaxResends+1)
 }
 
 func granted(now, until uint64) action {
@@ -217,12 +216,6 @@ func TestBeginThatWasNeverQueuedSendsNothing(t *testing.T) {
 	}
 }
 
-func (c *Client) isClosing() bool {
-	c.driver.mu.Lock()
-	defer c.driver.mu.Unlock()
-	return c.driver.engine.closing
-}
-
 // A grant that arrives after its caller stopped waiting is released, even while the client is
 // closing. The message then does not have to wait for the lease to expire or for an operator.
 func TestGrantIsReleasedIfItArrivesAfterCallerStopsWaiting(t *testing.T) {
@@ -246,7 +239,7 @@ func TestGrantIsReleasedIfItArrivesAfterCallerStopsWaiting(t *testing.T) {
 			closed := make(chan error, 1)
 			if closes {
 				go func() { closed <- c.Close(testCtx(t)) }()
-				require.Eventually(t, c.isClosing, testTimeout, time.Millisecond)
+				require.Eventually(t, func() bool { return driverOf(c).State().Closing }, testTimeout, time.Millisecond)
 			}
 			close(late)
 			isAbandon := func(r *kvoncev1.Request) bool { return r.GetWrite().GetCommand().GetInbox().GetAbandon() != nil }
@@ -373,9 +366,7 @@ func TestRefusedResendLeavesOutcomeUnknown(t *testing.T) {
 // A client that has stopped because its journal is outdated also rejects inbox calls.
 func TestStoppedClientRejectsInboxCalls(t *testing.T) {
 	k := newFakeCluster(t, 1).open()
-	k.driver.mu.Lock()
-	k.driver.engine.stop(convert.Code(kvoncev1.Code_STALE_SEQUENCE), outdatedMessage)
-	k.driver.mu.Unlock()
+	driverOf(k).MarkOutdated()
 	_, err := k.Consumer("payments").Process(testCtx(t), payment, nil)
 	require.ErrorIs(t, err, ErrJournalOutdated)
 	require.Equal(t, NotApplied, OutcomeOf(err))

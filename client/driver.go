@@ -123,6 +123,17 @@ func (d *driver) ClusterID() []byte {
 	return d.engine.incarnation
 }
 
+// Connection returns the address and the ID of the node that has the session. Both are empty if
+// there is none.
+func (d *driver) Connection() (addr, node string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if s := d.engine.stream; s != nil {
+		return s.addr, s.node
+	}
+	return "", ""
+}
+
 // Sleep waits for the delay, or until ctx is done or the driver has stopped.
 func (d *driver) Sleep(ctx context.Context, delay time.Duration) {
 	select {

@@ -53,12 +53,9 @@ func (d *driver) Watch(ctx context.Context, spec watchSpec, yield func(eventBatc
 // watchCandidates returns the addresses that a watch tries, in order, optionally starting with the
 // session's.
 func (d *driver) watchCandidates(sessionFirst bool) []string {
+	connected, _ := d.Connection()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	connected := ""
-	if s := d.engine.stream; s != nil {
-		connected = s.addr
-	}
 	addrs := d.engine.endpoints.watchRound(connected, time.Now())
 	if sessionFirst && connected != "" {
 		return distinct([]string{connected}, addrs)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -22,7 +21,7 @@ func TestRetriedRegistrationCreatesOneClient(t *testing.T) {
 	f := newFakeCluster(t, 3)
 	f.setScript(once(isRegister, always(applyAndDisconnect)))
 	c := f.open(WithName("shop"), WithTTL(time.Minute), WithOrdered())
-	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), c, "k"))
 	require.Len(t, f.registry.view().clients, 1)
 	require.EqualValues(t, 1, c.ClientID())
 	sent := f.requests(isRegister)
@@ -39,7 +38,7 @@ func TestRetriedRegistrationCreatesOneClient(t *testing.T) {
 func TestRegistrationReplacesAVerifierThatIsInUse(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.setScript(once(isRegister, func() action { return refuse(kvoncev1.Code_VERIFIER_USED) }))
-	require.NoError(t, f.open().put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), f.open(), "k"))
 	sent := f.requests(isRegister)
 	require.NotEqual(t, sent[0].request.GetRegister().GetVerifier(), sent[1].request.GetRegister().GetVerifier())
 }
@@ -51,13 +50,13 @@ func TestRegistrationIsRetriedWhileRegistryIsFull(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.registry.maxClients = 0
 		c := f.open()
-		err := c.put(within(t, 50*time.Millisecond), "k")
+		err := put(within(t, 50*time.Millisecond), c, "k")
 		require.ErrorIs(t, err, ErrClientsFull)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, NotApplied, OutcomeOf(err))
 
 		waiting := make(chan error, 1)
-		go func() { waiting <- c.put(testCtx(t), "k") }()
+		go func() { waiting <- put(testCtx(t), c, "k") }()
 		f.registry.mu.Lock()
 		f.registry.maxClients = 1
 		f.registry.mu.Unlock()
@@ -70,10 +69,10 @@ func TestRejectedRegistrationFailsWaitingWrites(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.setScript(once(isRegister, func() action { return refuse(kvoncev1.Code_INVALID) }))
 	c := f.open(WithTTL(time.Hour))
-	err := c.put(testCtx(t), "k")
+	err := put(testCtx(t), c, "k")
 	require.ErrorIs(t, err, ErrInvalid)
 	require.Equal(t, NotApplied, OutcomeOf(err))
-	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), c, "k"))
 }
 
 // With eager registration, Open returns either a registered client or an error.
@@ -96,7 +95,7 @@ func TestReadsDoNotRegister(t *testing.T) {
 	_, err := c.Get(testCtx(t), "k")
 	require.ErrorIs(t, err, ErrNotFound)
 	require.Empty(t, f.requests(isRegister))
-	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), c, "k"))
 	_, err = c.Get(testCtx(t), "k")
 	require.NoError(t, err)
 }
@@ -130,7 +129,7 @@ func TestExpiredClientResendsOnlyWritesThatDidNotRun(t *testing.T) {
 		for _, key := range []string{"ran 1", "lost 1", "ran 2", "lost 2"} {
 			result := make(chan error, 1)
 			results[key] = result
-			go func() { result <- c.put(testCtx(t), key) }()
+			go func() { result <- put(testCtx(t), c, key) }()
 		}
 		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 4 }, testTimeout, time.Millisecond)
 		old := c.ClientID()
@@ -176,7 +175,7 @@ func TestG10AbandonedWritesAreNotResentAfterExpiry(t *testing.T) {
 			f := newFakeCluster(t, 1)
 			f.setScript(muteWrites{apply: ran}.script)
 			c := f.open()
-			u := requireUnknown(t, put(c, "k"))
+			u := requireUnknown(t, putting(c, "k"))
 			require.Eventually(t, func() bool {
 				return len(f.requests(isWrite)) == 1 && ran == (f.registry.view().keys["k"] != nil)
 			}, testTimeout, time.Millisecond, "the request must arrive before the client expires")
@@ -190,7 +189,7 @@ func TestG10AbandonedWritesAreNotResentAfterExpiry(t *testing.T) {
 				want = Applied
 			}
 			require.Equal(t, want, OutcomeOf(err))
-			require.NoError(t, c.put(testCtx(t), "next"))
+			require.NoError(t, put(testCtx(t), c, "next"))
 			require.Equal(t, ran, f.registry.view().keys["k"] != nil)
 			for _, s := range f.requests(isWrite) {
 				if string(s.request.GetWrite().GetCommand().GetPut().GetKey()) == "k" {
@@ -224,9 +223,7 @@ func TestOrderedClientKeepsWriteOrderAfterExpiry(t *testing.T) {
 				}
 			})
 			require.Eventually(t, func() bool {
-				c.driver.mu.Lock()
-				defer c.driver.mu.Unlock()
-				return c.driver.engine.open == i+1 && (i >= 6 || len(f.requests(isWrite)) == i+1)
+				return driverOf(c).State().Open == i+1 && (i >= 6 || len(f.requests(isWrite)) == i+1)
 			}, testTimeout, time.Millisecond)
 		}
 		f.registry.expire()
@@ -237,7 +234,7 @@ func TestOrderedClientKeepsWriteOrderAfterExpiry(t *testing.T) {
 	})
 }
 
-// A write is moved to a new registration at most maxReissues times.
+// A write is moved to a new registration at most MaxReissues times.
 func TestReissuesAfterRepeatedExpiryAreLimited(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
@@ -246,10 +243,10 @@ func TestReissuesAfterRepeatedExpiryAreLimited(t *testing.T) {
 		}
 		return serve
 	})
-	err := f.open().put(testCtx(t), "k")
+	err := put(testCtx(t), f.open(), "k")
 	require.ErrorIs(t, err, ErrClientExpired)
 	require.Equal(t, NotApplied, OutcomeOf(err))
-	require.Len(t, f.requests(isWrite), maxReissues+1)
+	require.Len(t, f.requests(isWrite), MaxReissues+1)
 }
 
 // The cluster does not treat an unknown client as a new one (G8). The outcome of writes that were
@@ -260,7 +257,7 @@ func TestG10WritesOfUnknownClientAreNotResent(t *testing.T) {
 		f.setScript(muteWrites{}.script)
 		c := f.open()
 		sent := make(chan error, 1)
-		go func() { sent <- c.put(testCtx(t), "k") }()
+		go func() { sent <- put(testCtx(t), c, "k") }()
 		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
 		old := c.ClientID()
 		f.setScript(nil)
@@ -269,7 +266,7 @@ func TestG10WritesOfUnknownClientAreNotResent(t *testing.T) {
 		err := <-sent
 		require.ErrorIs(t, err, ErrUnknownClient)
 		require.Equal(t, Unknown, OutcomeOf(err))
-		require.NoError(t, c.put(testCtx(t), "next"))
+		require.NoError(t, put(testCtx(t), c, "next"))
 		require.NotEqual(t, old, c.ClientID())
 		require.Nil(t, f.registry.view().keys["k"])
 	})
@@ -279,9 +276,9 @@ func TestG10WritesOfUnknownClientAreNotResent(t *testing.T) {
 func TestIdleClientRegistersAgainAfterExpiry(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
-	require.NoError(t, c.put(testCtx(t), "a"))
+	require.NoError(t, put(testCtx(t), c, "a"))
 	f.registry.expire()
-	require.NoError(t, c.put(testCtx(t), "b"))
+	require.NoError(t, put(testCtx(t), c, "b"))
 	require.EqualValues(t, 2, c.ClientID())
 }
 
@@ -293,7 +290,7 @@ func TestClientNeverWritesToAnotherCluster(t *testing.T) {
 		f.setScript(muteWrites{}.script)
 		c := f.open()
 		sent := make(chan error, 1)
-		go func() { sent <- c.put(testCtx(t), "k") }()
+		go func() { sent <- put(testCtx(t), c, "k") }()
 		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
 		f.setScript(nil)
 		own := f.registry.setIncarnation([]byte("fedcba9876543210"))
@@ -302,14 +299,14 @@ func TestClientNeverWritesToAnotherCluster(t *testing.T) {
 		require.ErrorIs(t, err, ErrWrongCluster)
 		require.Equal(t, Unknown, OutcomeOf(err))
 		for range 3 {
-			err = c.put(testCtx(t), "next")
+			err = put(testCtx(t), c, "next")
 			require.ErrorIs(t, err, ErrWrongCluster)
 			require.Equal(t, NotApplied, OutcomeOf(err))
 		}
 		require.Empty(t, f.registry.view().keys)
 		f.registry.setIncarnation(own)
 		f.restart()
-		require.NoError(t, c.put(testCtx(t), "next"))
+		require.NoError(t, put(testCtx(t), c, "next"))
 		for _, s := range f.requests(isWrite)[1:] {
 			require.NotEqual(t, "k", string(s.request.GetWrite().GetCommand().GetPut().GetKey()), "never to another cluster")
 		}
@@ -324,18 +321,18 @@ func TestClientDoesNotSwitchClustersDuringAnOutage(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		f.nodes[2].wrong = true
 		c := f.open()
-		require.NoError(t, c.put(testCtx(t), "a"))
+		require.NoError(t, put(testCtx(t), c, "a"))
 		id := c.ClientID()
 		f.nodes[0].stop()
 		f.nodes[1].stop()
 		synctest.Wait() // wait until the client has noticed the outage
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		err := c.put(ctx, "b")
+		err := put(ctx, c, "b")
 		require.ErrorIs(t, err, ErrWrongCluster)
 		require.Equal(t, NotApplied, OutcomeOf(err))
 		waiting := make(chan error, 1)
-		go func() { waiting <- c.put(testCtx(t), "c") }()
+		go func() { waiting <- put(testCtx(t), c, "c") }()
 		synctest.Wait()
 		f.nodes[0].start()
 		f.nodes[1].start()
@@ -351,12 +348,12 @@ func TestClientToleratesOneEndpointOfAnotherCluster(t *testing.T) {
 	f := newFakeCluster(t, 3)
 	f.nodes[1].wrong = true
 	c := f.open(WithEndpoints(f.nodes[2].addr, f.nodes[0].addr, f.nodes[1].addr))
-	require.NoError(t, c.put(testCtx(t), "a"))
+	require.NoError(t, put(testCtx(t), c, "a"))
 	id := c.ClientID()
 	for range 3 {
 		f.nodes[0].stop()
 		f.nodes[0].start()
-		require.NoError(t, c.put(testCtx(t), "b"))
+		require.NoError(t, put(testCtx(t), c, "b"))
 	}
 	require.Equal(t, id, c.ClientID())
 }
@@ -377,30 +374,27 @@ func TestOrderedClientKeepsWriteOrderUnderFaults(t *testing.T) {
 		}
 		return serve
 	}))
-	timing := defaultTiming()
-	timing.reconnect = backoff.New(time.Millisecond, 5*time.Millisecond)
-	c := f.open(WithOrdered(), withTiming(timing))
-	require.NoError(t, c.put(testCtx(t), "warm"))
+	c := f.open(WithOrdered(), WithQuickReconnects())
+	require.NoError(t, put(testCtx(t), c, "warm"))
 	want := ""
 	var calls sync.WaitGroup
 	for i := range 40 {
 		letter := string(rune('A' + i))
 		want += letter
-		queued := c.queued()
+		before := queued(c)
 		calls.Go(func() {
 			if _, err := c.Append(testCtx(t), "log", []byte(letter)); err != nil {
 				t.Error(err)
 			}
 		})
-		require.Eventually(t, func() bool { return c.queued() > queued }, testTimeout, 100*time.Microsecond)
+		require.Eventually(t, func() bool { return queued(c) > before }, testTimeout, 100*time.Microsecond)
 	}
 	calls.Wait()
 	require.Equal(t, want, string(f.registry.view().keys["log"]))
 }
 
 // queued returns a counter that increases with each write that the client accepts.
-func (c *Client) queued() uint64 {
-	c.driver.mu.Lock()
-	defer c.driver.mu.Unlock()
-	return c.driver.engine.id.window.next() + uint64(c.driver.engine.writes.Len())
+func queued(c *Client) uint64 {
+	state := driverOf(c).State()
+	return state.NextSequence + uint64(state.Unsent)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -20,12 +21,12 @@ func TestG1ClientFollowsARestoredCluster(t *testing.T) {
 		f := newFakeCluster(t, 2)
 		f.nodes[1].wrong = true // this endpoint belongs to an unrelated cluster
 		c := f.open()
-		require.NoError(t, c.put(testCtx(t), "before"))
+		require.NoError(t, put(testCtx(t), c, "before"))
 		errs := map[string]chan error{}
 		for key, behavior := range map[string]action{"ran": loseResponse, "lost": ignore, "refused": refuse(kvoncev1.Code_NOT_READY)} {
 			f.setScript(writes(always(behavior)))
 			errs[key] = make(chan error, 1)
-			go func() { errs[key] <- c.put(testCtx(t), key) }()
+			go func() { errs[key] <- put(testCtx(t), c, key) }()
 			synctest.Wait()
 		}
 		f.registry.restoreAs(successor)
@@ -36,7 +37,7 @@ func TestG1ClientFollowsARestoredCluster(t *testing.T) {
 		err := <-errs["lost"]
 		require.ErrorIs(t, err, ErrWrongCluster)
 		require.Equal(t, Unknown, OutcomeOf(err))
-		require.NoError(t, c.put(testCtx(t), "after"))
+		require.NoError(t, put(testCtx(t), c, "after"))
 		require.EqualValues(t, 2, c.ClientID())
 		keys := f.registry.view().keys
 		require.Len(t, keys, 4)
@@ -56,7 +57,7 @@ func TestReadOnlyClientFollowsARestoredCluster(t *testing.T) {
 	require.ErrorIs(t, err, ErrNotFound)
 	f.registry.restoreAs(successor)
 	f.restart()
-	_, err = c.driver.findLeader(testCtx(t))
+	_, err = driverOf(c).FindLeader(testCtx(t))
 	require.NoError(t, err)
 	_, err = c.Get(testCtx(t), "k")
 	require.ErrorIs(t, err, ErrNotFound)
@@ -68,42 +69,42 @@ func TestG10JournalFollowsARestoredCluster(t *testing.T) {
 	t.Parallel()
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	c := f.open(WithJournal(path))
-	n, err := c.incr(testCtx(t), "kept")
+	n, err := incr(testCtx(t), c, "kept")
 	require.NoError(t, err)
 	require.EqualValues(t, 1, n)
 	f.setScript(writes(always(loseResponse)))
-	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "ran")) })
+	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "ran")) })
 	f.setScript(writes(always(ignore)))
-	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "in flight")) })
-	c.crash(t)
+	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "in flight")) })
+	crash(t, c)
 	f.setScript(nil)
 	f.registry.restoreAs(successor)
 
 	for range 2 {
 		c = f.open(WithJournal(path))
 		for label, want := range map[string]int64{"kept": 1, "ran": 2} {
-			n, err := c.incr(testCtx(t), label)
+			n, err := incr(testCtx(t), c, label)
 			require.NoError(t, err, label)
 			require.Equal(t, want, n, label)
 		}
-		_, err = c.incr(testCtx(t), "in flight")
+		_, err = incr(testCtx(t), c, "in flight")
 		require.ErrorIs(t, err, ErrWrongCluster)
 		require.Equal(t, Unknown, OutcomeOf(err), "the write must not be resent automatically")
-		c.crash(t)
+		crash(t, c)
 	}
 
 	c = f.open(WithJournal(path))
-	n, err = c.incr(testCtx(t), "late")
+	n, err = incr(testCtx(t), c, "late")
 	require.NoError(t, err)
 	require.EqualValues(t, 3, n)
 	f.registry.restoreAs("the third cluster")
 	f.registry.last.LastIndex = 1 // restored from an old backup
 	f.restart()
-	_, err = c.incr(testCtx(t), "late")
+	_, err = incr(testCtx(t), c, "late")
 	require.ErrorIs(t, err, ErrWrongCluster)
 	require.Equal(t, Unknown, OutcomeOf(err))
 	require.NoError(t, c.Forget(testCtx(t), "late"))
-	_, err = c.incr(testCtx(t), "late")
+	_, err = incr(testCtx(t), c, "late")
 	require.NoError(t, err, "the label can be reused after Forget")
 }
 
@@ -120,13 +121,13 @@ func TestG10AbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 			a.until = late
 			return a
 		}))
-		f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
+		f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
 		close(late)
 		synctest.Wait()
 		f.registry.restoreAs(successor)
 		f.setScript(nil)
 		f.restart()
-		n, err := c.incr(testCtx(t), "a")
+		n, err := incr(testCtx(t), c, "a")
 		require.NoError(t, err)
 		require.EqualValues(t, 1, n)
 		require.NoError(t, c.Close(testCtx(t)))
@@ -146,23 +147,20 @@ func TestPartlyAbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 			a.until = late
 			return a
 		}))
-		put := &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: &kvoncev1.Put{Key: []byte("shared")}}}
-		shared := newCommand(kindWrite, command{Op: "put", Proto: put})
-		require.Nil(t, c.driver.begin(testCtx(t), shared))
+		batch := &kvoncev1.ProcessBatch{Messages: []*kvoncev1.BatchMessage{{}, {}}}
+		cmd := command{Op: "batch", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_ProcessBatch{ProcessBatch: batch}}}
+		shared := driverOf(c).StartBatch(t.Context(), cmd, time.Time{})
 		synctest.Wait()
-		c.driver.mu.Lock()
-		leaversError := c.driver.engine.abandonPart(shared)
-		c.driver.mu.Unlock()
-		require.Equal(t, Unknown, leaversError.Outcome)
+		require.Equal(t, Unknown, shared.Leave(0).Outcome)
 
 		close(late)
 		synctest.Wait()
 		f.registry.restoreAs(successor)
 		f.setScript(nil)
 		f.restart()
-		<-shared.done
-		require.NotNil(t, shared.err)
-		require.Equal(t, NotApplied, shared.err.Outcome)
+		_, _, err := shared.Wait()
+		require.NotNil(t, err)
+		require.Equal(t, NotApplied, err.Outcome)
 		require.Empty(t, f.registry.view().effects)
 	})
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -56,7 +55,7 @@ func TestRetryAfterLostResponseIsDeduplicated(t *testing.T) {
 	a, b := attempts[0].request.GetWrite(), attempts[1].request.GetWrite()
 	require.Equal(t, a.GetSequence(), b.GetSequence())
 	require.Equal(t, a.GetSalt(), b.GetSalt())
-	require.Len(t, a.GetSalt(), saltBytes)
+	require.Len(t, a.GetSalt(), SaltBytes)
 	require.True(t, proto.Equal(a.GetCommand(), b.GetCommand()))
 	require.Equal(t, attempts[0].client, attempts[1].client)
 	require.Equal(t, "5", string(f.registry.view().keys["n"]))
@@ -322,10 +321,8 @@ func errOf[R any](_ R, err error) error { return err }
 // the in-flight requests to another node, with the same sequence numbers.
 func TestClientFailsOverFromUnresponsiveLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		timing := defaultTiming()
-		timing.silence, timing.check = 100*time.Millisecond, 10*time.Millisecond
 		f := newFakeCluster(t, 3)
-		c := f.open(withTiming(timing))
+		c := f.open(WithSilence(100*time.Millisecond), WithCheckInterval(10*time.Millisecond))
 		_, err := c.Put(testCtx(t), "a", nil)
 		require.NoError(t, err)
 		f.setScript(func(n *fakeNode, r *kvoncev1.Request) action {
@@ -425,9 +422,7 @@ func TestIncrementsApplyOnceUnderFaults(t *testing.T) {
 		}
 		return serve
 	})
-	timing := defaultTiming()
-	timing.reconnect = backoff.New(time.Millisecond, 5*time.Millisecond)
-	c := f.open(withTiming(timing))
+	c := f.open(WithQuickReconnects())
 	const callers, each = 8, 40
 	var group sync.WaitGroup
 	for range callers {

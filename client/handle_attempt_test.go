@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -22,12 +23,12 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 			runs := 0
 			h := preceded(func() { runs++ }, returning(NotSent(errBankDown)))
 			d := f.finish(f.runTask(mode, append(allModes[mode], quickRetries)...), h)
-			require.Equal(t, actionDeadLetter, d.action, mode)
-			require.ErrorIs(t, d.err, errBankDown)
+			require.Equal(t, consume.ActionDeadLetter, d.Action, mode)
+			require.ErrorIs(t, d.Err, errBankDown)
 			require.Equal(t, DefaultMaxAttempts, runs, mode)
 		}
 		readmit := func(mode string) {
-			_, err := f.Inbox().Retry(t.Context(), DeadLetter{Consumer: mode, Key: payment.Key, Fingerprint: fingerprintOf(&payment)})
+			_, err := f.Inbox().Retry(t.Context(), DeadLetter{Consumer: mode, Key: payment.Key, Fingerprint: fingerprint(payment.Body)})
 			require.NoError(t, err)
 		}
 		for mode := range allModes {
@@ -37,7 +38,7 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 			readmit(mode)
 			exhaust(mode)
 			readmit(mode)
-			require.NoError(t, f.finish(f.runTask(mode, options...), applying(OpIncrement(mode, 1))).err)
+			require.NoError(t, f.finish(f.runTask(mode, options...), applying(OpIncrement(mode, 1))).Err)
 			require.Equal(t, "1", f.value(mode))
 		}
 	})
@@ -45,8 +46,8 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 
 func TestTaskFailureCountSurvivesARestart(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		for _, want := range []nextAction{actionRetry, actionDeadLetter} {
-			require.Equal(t, want, f.runTask("c", WithMaxAttempts(2)).attempt(t.Context(), returning(errBankDown)).action)
+		for _, want := range []consume.Action{consume.ActionRetry, consume.ActionDeadLetter} {
+			require.Equal(t, want, f.runTask("c", WithMaxAttempts(2)).attempt(t.Context(), returning(errBankDown)).Action)
 			f.cluster.SnapshotAll(f.cluster.Leader())
 			f.stopServing()
 			f.cluster.Restart(f.cluster.Leader())
@@ -61,10 +62,10 @@ func TestTaskRetriesExternalWorkUntilIdempotencyWindowCloses(t *testing.T) {
 		f.set("max_clock_skew_ms", 1000)
 		task := f.runTask("c", WithLease(shortLease), WithExternal(window), WithMaxAttempts(2), WithBackoff(time.Second, time.Second))
 		start := time.Now()
-		require.Equal(t, actionRetry, task.attempt(t.Context(), returning(errBankDown)).action)
+		require.Equal(t, consume.ActionRetry, task.attempt(t.Context(), returning(errBankDown)).Action)
 		var lastRun time.Time
 		d := f.finish(task, preceded(func() { lastRun = time.Now() }, returning(NotSent(errBankDown))))
-		require.Equal(t, actionUncertain, d.action, d.err)
+		require.Equal(t, consume.ActionUncertain, d.Action, d.Err)
 		require.WithinRange(t, lastRun, start.Add(window/2), start.Add(window))
 	})
 }
@@ -75,7 +76,7 @@ func TestTaskRenewsItsLease(t *testing.T) {
 			<-time.After(3 * shortLease)
 			return nil, ctx.Err()
 		})
-		require.NoError(t, d.err)
+		require.NoError(t, d.Err)
 	})
 }
 
@@ -83,7 +84,7 @@ func TestTaskDoesNotCountShutdownsOrOutagesAsFailures(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		task := f.runTask("c", WithLease(shortLease), WithMaxAttempts(1))
 		ctx, cancel := context.WithCancel(t.Context())
-		require.Equal(t, actionWait, task.attempt(ctx, preceded(cancel, returning(errBankDown))).action)
+		require.Equal(t, consume.ActionWait, task.attempt(ctx, preceded(cancel, returning(errBankDown))).Action)
 		for name, h := range map[string]Handler{
 			"lease lost": func(ctx context.Context, _ *Work) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() },
 			"read failed": func(_ context.Context, w *Work) ([]byte, error) {
@@ -96,10 +97,10 @@ func TestTaskDoesNotCountShutdownsOrOutagesAsFailures(t *testing.T) {
 				defer f.serve()
 				return h(ctx, w)
 			})
-			require.Equal(t, actionWait, d.action, name)
+			require.Equal(t, consume.ActionWait, d.Action, name)
 		}
 		require.Zero(t, f.record(task.consumer).Failures)
-		require.NoError(t, f.finish(task, returning(nil)).err)
+		require.NoError(t, f.finish(task, returning(nil)).Err)
 	})
 }
 
@@ -115,15 +116,15 @@ func TestTaskKeepsItsResultUntilTheClusterAcceptsIt(t *testing.T) {
 			withInbox(t, func(t *testing.T, f *inboxFixture) {
 				f.store("ballast", string(make([]byte, 1<<20)))
 				for mode, options := range allModes {
-					runs, start, ended := 0, time.Now(), make(chan struct{}, 1)
+					runs, start, ended := 0, time.Now(), make(chan struct{})
 					obstruct := func() {
 						runs++
 						obstacle.begin(f)
-						time.AfterFunc(2*grace.Period, func() { obstacle.end(f); signal(ended) })
+						time.AfterFunc(2*grace.Period, func() { obstacle.end(f); close(ended) })
 					}
 					task := f.runTask(mode, append(options, WithMaxAttempts(1))...)
 					d := f.finish(task, preceded(obstruct, applying(OpIncrement(mode, 1))))
-					require.NoError(t, d.err, mode)
+					require.NoError(t, d.Err, mode)
 					require.GreaterOrEqual(t, time.Since(start), 2*grace.Period)
 					<-ended
 					require.Equal(t, 1, runs, mode)
@@ -140,14 +141,14 @@ func TestTaskWaitsWhileAnInboxQuotaIsExhausted(t *testing.T) {
 		f.set("inbox_records", 1)
 		f.set("inbox_dead_letters", 1)
 		task, h := f.runTask("c", WithMaxAttempts(1)), returning(errBankDown)
-		require.Equal(t, actionWait, task.attempt(t.Context(), h).action)
+		require.Equal(t, consume.ActionWait, task.attempt(t.Context(), h).Action)
 		f.set("inbox_records", 2)
 		d := task.attempt(t.Context(), h)
-		require.Equal(t, actionRetry, d.action)
-		require.ErrorIs(t, d.err, ErrInboxFull)
-		require.NotErrorIs(t, d.err, ErrPaused)
+		require.Equal(t, consume.ActionRetry, d.Action)
+		require.ErrorIs(t, d.Err, ErrInboxFull)
+		require.NotErrorIs(t, d.Err, ErrPaused)
 		f.set("inbox_dead_letters", 2)
-		require.Equal(t, actionDeadLetter, task.attempt(t.Context(), h).action)
+		require.Equal(t, consume.ActionDeadLetter, task.attempt(t.Context(), h).Action)
 	})
 }
 
@@ -160,14 +161,14 @@ func TestTaskWaitsWhileConsumerIsPaused(t *testing.T) {
 			task, h := f.runTask(mode, append(options, WithMaxAttempts(1))...), preceded(func() { runs++ }, returning(nil))
 			for range 3 {
 				d := task.attempt(t.Context(), h)
-				require.Equal(t, actionWait, d.action)
-				require.ErrorIs(t, d.err, ErrPaused)
+				require.Equal(t, consume.ActionWait, d.Action)
+				require.ErrorIs(t, d.Err, ErrPaused)
 			}
 			require.Equal(t, map[string]int{"leaseless": 1}[mode], runs, "only the first attempt cannot know of the pause")
 			runs = 0
 			_, err = f.Inbox().Resume(t.Context(), mode)
 			require.NoError(t, err)
-			require.NoError(t, task.attempt(t.Context(), h).err)
+			require.NoError(t, task.attempt(t.Context(), h).Err)
 			require.Equal(t, 1, runs)
 		}
 	})
@@ -187,26 +188,26 @@ func (f *inboxFixture) addUser(name string, grants ...*kvoncev1.Grant) string {
 func TestTaskStopsWhenPermissionIsDenied(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		root := f.connect(WithToken(f.addUser("root", &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})))
-		defer root.driver.Stop()
+		defer driverOf(root).Stop()
 		f.Client = f.connect(WithToken(f.addUser("worker",
 			&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Name: []byte("c")},
 			&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte("k")})))
-		defer f.driver.Stop()
+		defer driverOf(f.Client).Stop()
 		_, err := root.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
 		require.NoError(t, err)
 
-		err = f.Consumer("forbidden").preflight(t.Context())
+		err = preflight(t.Context(), f.Consumer("forbidden"))
 		require.ErrorContains(t, err, "--write-messages")
 		require.ErrorIs(t, err, ErrNotAllowed)
-		require.Equal(t, actionStop, f.finish(f.runTask("c", WithLease(24*time.Hour)), returning(nil)).action)
+		require.Equal(t, consume.ActionStop, f.finish(f.runTask("c", WithLease(24*time.Hour)), returning(nil)).Action)
 		task := f.runTask("c", externalMode...)
 		for _, h := range []Handler{applying(OpPut("forbidden", nil)), readModifyWrite("forbidden", func(*Work) {})} {
 			d := task.attempt(t.Context(), h)
-			require.Equal(t, actionStop, d.action)
-			require.ErrorIs(t, d.err, ErrNotAllowed)
+			require.Equal(t, consume.ActionStop, d.Action)
+			require.ErrorIs(t, d.Err, ErrNotAllowed)
 		}
 		require.Zero(t, f.record(task.consumer).Failures)
-		require.NoError(t, task.attempt(t.Context(), readModifyWrite("k", func(*Work) {})).err)
+		require.NoError(t, task.attempt(t.Context(), readModifyWrite("k", func(*Work) {})).Err)
 	})
 }
 
@@ -227,20 +228,20 @@ func TestJoinedErrorCountsAsNotSentOnlyIfEveryPartDoes(t *testing.T) {
 		timeout, unsent := context.DeadlineExceeded, NotSent(errBankDown)
 		for name, tc := range map[string]struct {
 			err  error
-			want nextAction
+			want consume.Action
 		}{
-			"one branch":          {errors.Join(timeout, unsent), actionUncertain},
-			"one operand":         {fmt.Errorf("%w: %w", unsent, timeout), actionUncertain},
-			"give up, one branch": {GiveUp(errors.Join(timeout, unsent)), actionUncertain},
-			"every branch":        {errors.Join(unsent, fmt.Errorf("capture: %w", unsent)), actionRetry},
-			"around the join":     {NotSent(errors.Join(errBankDown, errInjected)), actionRetry},
-			"give up outside":     {GiveUp(unsent), actionDeadLetter},
-			"give up inside":      {NotSent(GiveUp(errBankDown)), actionDeadLetter},
+			"one branch":          {errors.Join(timeout, unsent), consume.ActionUncertain},
+			"one operand":         {fmt.Errorf("%w: %w", unsent, timeout), consume.ActionUncertain},
+			"give up, one branch": {GiveUp(errors.Join(timeout, unsent)), consume.ActionUncertain},
+			"every branch":        {errors.Join(unsent, fmt.Errorf("capture: %w", unsent)), consume.ActionRetry},
+			"around the join":     {NotSent(errors.Join(errBankDown, errInjected)), consume.ActionRetry},
+			"give up outside":     {GiveUp(unsent), consume.ActionDeadLetter},
+			"give up inside":      {NotSent(GiveUp(errBankDown)), consume.ActionDeadLetter},
 		} {
-			require.Equal(t, tc.want, f.runTask(name, WithExternal(0)).attempt(t.Context(), returning(tc.err)).action, name)
+			require.Equal(t, tc.want, f.runTask(name, WithExternal(0)).attempt(t.Context(), returning(tc.err)).Action, name)
 			g, _, err := f.Consumer(name, WithExternal(0)).Begin(t.Context(), Message{Key: "abandoned"})
 			require.NoError(t, err)
-			require.Equal(t, tc.want == actionUncertain, errors.Is(g.Abandon(t.Context(), tc.err), ErrUncertain), name)
+			require.Equal(t, tc.want == consume.ActionUncertain, errors.Is(g.Abandon(t.Context(), tc.err), ErrUncertain), name)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
 )
@@ -40,7 +41,9 @@ func TestGrantThatArrivesAfterAnInterruptionIsReleasedUnused(t *testing.T) {
 			g, _, err := c.Begin(t.Context(), Message{Key: "m0"})
 			require.NoError(t, err, event)
 			require.EqualValues(t, 2, g.Attempt())
-			require.Zero(t, g.failures)
+			record, err := f.Inbox().Message(t.Context(), event, "m0")
+			require.NoError(t, err)
+			require.Zero(t, record.Failures)
 		}
 	})
 }
@@ -70,21 +73,37 @@ func TestLateGrantIsRenewedBeforeTheHandlerStarts(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		task := f.runTask("c", WithExternal(0), WithLease(shortLease), onGrant(func() { <-time.After(shortLease * 3 / 4) }))
 		var remaining time.Duration
-		d := task.attempt(t.Context(), func(ctx context.Context, w *Work) ([]byte, error) {
-			remaining = w.Grant.remaining()
+		d := task.attempt(t.Context(), func(ctx context.Context, _ *Work) ([]byte, error) {
+			remaining = f.record(task.consumer).Lease
 			return nil, sourcetest.Work(ctx, 2*shortLease)
 		})
-		require.NoError(t, d.err)
+		require.NoError(t, d.Err)
 		require.Greater(t, remaining, shortLease/2)
 	})
 }
 
+// slowSupervisor delays a handler after its grant has arrived.
+type slowSupervisor struct {
+	consume.Supervisor
+	delay time.Duration
+}
+
+func (slowSupervisor) Interrupts() []context.Context { return nil }
+func (slowSupervisor) Alone() bool                   { return false }
+
+func (s slowSupervisor) Admit(consume.History) error {
+	<-time.After(s.delay)
+	return nil
+}
+
 func TestRenewalIsScheduledFromTheRemainingLease(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		g, _, err := f.Consumer("c", WithLease(shortLease), WithExtension()).Begin(t.Context(), payment)
-		require.NoError(t, err)
-		<-time.After(shortLease * 3 / 4)
-		defer g.keepAlive()()
-		require.NoError(t, sourcetest.Work(g.Context(), 2*shortLease))
+		c := forRun(f.Consumer("c", WithLease(shortLease)))
+		task := newRunTask(c, payment, slowSupervisor{delay: shortLease * 3 / 4})
+		d := task.attempt(t.Context(), func(ctx context.Context, _ *Work) ([]byte, error) {
+			require.NoError(t, sourcetest.Work(ctx, 2*shortLease))
+			return nil, nil
+		})
+		require.NoError(t, d.Err)
 	})
 }

@@ -54,7 +54,7 @@ func withInbox(t *testing.T, test func(*testing.T, *inboxFixture)) {
 		f.serve()
 		defer f.stopServing()
 		f.Client = f.connect()
-		defer f.driver.Stop()
+		defer driverOf(f.Client).Stop()
 		test(t, f)
 	})
 }
@@ -102,29 +102,9 @@ func (f *inboxFixture) value(key string) string {
 }
 
 func (f *inboxFixture) record(c *Consumer) MessageRecord {
-	r, err := f.Inbox().Message(f.t.Context(), c.name, payment.Key)
+	r, err := f.Inbox().Message(f.t.Context(), nameOf(c), payment.Key)
 	require.NoError(f.t, err)
 	return r
-}
-
-// runTask returns a task for the payment message, configured as Consumer.Run would configure it.
-func (f *inboxFixture) runTask(name string, options ...ConsumerOption) *task {
-	c := f.Consumer(name, options...).forRun()
-	require.NoError(f.t, c.preflight(f.t.Context()))
-	return c.newTask(payment)
-}
-
-// finish retries a task until it has a final disposition.
-func (f *inboxFixture) finish(task *task, h Handler) disposition {
-	for range 200 {
-		d := task.attempt(f.t.Context(), h)
-		if d.action != actionRetry && d.action != actionWait {
-			return d
-		}
-		<-time.After(d.delay)
-	}
-	f.t.Fatal("the message is retried forever")
-	return disposition{}
 }
 
 // handled records the result of a Handle call and the action that Handle reported to the queue.

@@ -115,7 +115,7 @@ func TestHandleLeavesMessageInQueueOnConfigurationError(t *testing.T) {
 			"WithBackoff":         f.Consumer("c", WithBackoff(time.Minute, time.Second)),
 		} {
 			check(cause, c, payment)
-			err := c.preflight(t.Context())
+			err := preflight(t.Context(), c)
 			require.ErrorContains(t, err, cause)
 		}
 	})
@@ -152,7 +152,7 @@ func TestHandleBacksOffUntilTheAttemptLimit(t *testing.T) {
 			for mode, options := range localModes {
 				c := f.Consumer(mode+cause, append(options, WithMaxAttempts(5), WithBackoff(time.Second, 5*time.Second))...)
 				for _, seconds := range []float64{1, 2, 4, 5} {
-					require.InDelta(t, seconds*0.75, handleOnce(t.Context(), c, payment, h).delay.Seconds(), seconds/4, c.name)
+					require.InDelta(t, seconds*0.75, handleOnce(t.Context(), c, payment, h).delay.Seconds(), seconds/4, nameOf(c))
 				}
 				require.EqualValues(t, 4, f.record(c).Failures)
 				require.Contains(t, f.record(c).LastError, cause)
@@ -198,9 +198,9 @@ func TestLeaseHasTheIdempotencyKeyOfExternalWork(t *testing.T) {
 			require.NoError(t, external.Abandon(t.Context(), NotSent(errBankDown)))
 			leased, _, err := f.Consumer("c", WithLease(shortLease)).Begin(t.Context(), Message{Key: key})
 			require.NoError(t, err)
-			require.NotEmpty(t, external.key)
-			require.Equal(t, external.key, leased.IdempotencyKey())
-			require.Equal(t, external.key+"-capture", leased.StepKey("capture"))
+			require.NotEmpty(t, external.IdempotencyKey())
+			require.Equal(t, external.IdempotencyKey(), leased.IdempotencyKey())
+			require.Equal(t, external.IdempotencyKey()+"-capture", leased.StepKey("capture"))
 		}
 	})
 }
@@ -216,7 +216,7 @@ func TestHandleHonorsTheConfiguredPayloadLimit(t *testing.T) {
 				require.ErrorIs(t, handleOnce(t.Context(), c, m, returning(GiveUp(errBankDown))).dead, want)
 			}
 			var sizes []int
-			for letter, err := range f.Inbox().DeadLettersOf(t.Context(), c.name, "k") {
+			for letter, err := range f.Inbox().DeadLettersOf(t.Context(), nameOf(c), "k") {
 				require.NoError(t, err)
 				sizes = append(sizes, len(letter.Payload))
 			}

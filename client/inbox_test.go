@@ -195,7 +195,7 @@ func TestInboxRejectsInvalidUTF8(t *testing.T) {
 func TestInboxRejectionsMapToSentinelErrors(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	x := f.open().Inbox()
-	require.NoError(t, x.client.put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), x.client, "k"))
 	for code, want := range map[kvoncev1.Code]error{
 		kvoncev1.Code_MESSAGE_NOT_FOUND: ErrNotFound, kvoncev1.Code_NOT_RESOLVABLE: ErrRefused, kvoncev1.Code_KEY_TAKEN: ErrRefused,
 		kvoncev1.Code_RETENTION_TOO_SHORT: ErrInvalid,

@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -215,25 +216,33 @@ func TestExportDetectsRunningWorkers(t *testing.T) {
 	})
 }
 
+// insertWithoutCheck sends an import's write without the read that precedes it.
+func insertWithoutCheck(ctx context.Context, c *Client) error {
+	stop := &kvoncev1.InboxItem{Type: kvoncev1.InboxItem_STOP, MessageKey: []byte("s")}
+	items := &kvoncev1.ImportItems{Consumer: []byte("c"), Items: []*kvoncev1.InboxItem{stop}}
+	cmd := command{Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_ImportItems{ImportItems: items}}}
+	_, err := cmd.Result(driverOf(c).WriteUnregistered(ctx, cmd))
+	return err
+}
+
 func TestImportAndExportRespectPermissions(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx := t.Context()
 		f.enableAuthentication()
-		defer f.driver.Stop()
+		defer driverOf(f.Client).Stop()
 		operator := f.connect(WithToken(f.addUser("operator", &kvoncev1.Grant{Right: kvoncev1.Grant_OPERATE})))
-		defer operator.driver.Stop()
+		defer driverOf(operator).Stop()
 		worker := f.connect(WithToken(f.addUser("consumer",
 			&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Beginning: true})))
-		defer worker.driver.Stop()
+		defer driverOf(worker).Stop()
 		reader := f.connect(WithToken(f.addUser("reader",
 			&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Beginning: true},
 			&kvoncev1.Grant{Right: kvoncev1.Grant_READ, Space: kvoncev1.Grant_KEYS, Name: []byte("secret")})))
-		defer reader.driver.Stop()
+		defer driverOf(reader).Stop()
 		for c, want := range map[*Client]error{operator: nil, worker: ErrNotAllowed} {
 			_, err := c.Inbox().ImportKeys(ctx, "c", []string{"k"}, inboxfile.ImportOptions{})
 			require.ErrorIs(t, err, want)
-			_, err = c.Inbox().newImportTarget("c").Insert(ctx, []transfer.Item{{Type: transfer.Stop, Key: "s"}})
-			require.ErrorIs(t, err, want)
+			require.ErrorIs(t, insertWithoutCheck(ctx, c), want)
 			_, err = c.Inbox().Export(ctx, "c", io.Discard, inboxfile.ExportOptions{})
 			require.ErrorIs(t, err, want)
 		}

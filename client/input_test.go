@@ -64,10 +64,6 @@ func TestErrorsNameTheUnreachableAddress(t *testing.T) {
 		require.ErrorContains(t, err, gone)
 		require.Equal(t, NotApplied, OutcomeOf(err))
 	})
-	e := newEngine(&config{Endpoints: []string{"a:1"}})
-	e.endpoints.markFailed("b:2", time.Now())
-	refusal := &kvoncev1.Response{Code: kvoncev1.Code_NOT_LEADER, Message: "it doesn't lead", Leader: &kvoncev1.Leader{ClientAddress: "b:2"}}
-	require.ErrorContains(t, e.rejectionError(newCall(kindRead, "get"), refusal), "it doesn't lead; the leader advertises b:2, which is unreachable")
 }
 
 // A negative duration is rejected before anything is sent. It must not be treated as 0, which means

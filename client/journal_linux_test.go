@@ -46,15 +46,15 @@ func TestClientStopsSendingWhenJournalDiskIsFull(t *testing.T) {
 		f.setScript(writes(always(action{apply: true, until: late})))
 		c := f.open(WithJournal(path))
 		earlier := make(chan error, 1)
-		go func() { earlier <- c.put(testCtx(t), "earlier") }()
+		go func() { earlier <- put(testCtx(t), c, "earlier") }()
 		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
 		fillDisk(t, path)
 		for range 2 {
-			err := c.put(testCtx(t), "k")
+			err := put(testCtx(t), c, "k")
 			require.ErrorIs(t, err, ErrJournalFailed)
 			require.Equal(t, NotApplied, OutcomeOf(err))
 		}
-		_, err := c.incr(testCtx(t), "a")
+		_, err := incr(testCtx(t), c, "a")
 		require.ErrorIs(t, err, ErrJournalFailed)
 		close(late)
 		require.NoError(t, <-earlier)
@@ -62,7 +62,7 @@ func TestClientStopsSendingWhenJournalDiskIsFull(t *testing.T) {
 		require.NoError(t, c.Close(testCtx(t)))
 		require.Empty(t, f.registry.view().closes, "the client must stay registered, as its journal records")
 
-		_, err = f.open(WithJournal(path)).incr(testCtx(t), "a")
+		_, err = incr(testCtx(t), f.open(WithJournal(path)), "a")
 		require.NoError(t, err, "the disk has free space again")
 		require.Nil(t, f.registry.view().keys["k"])
 	})
@@ -78,14 +78,14 @@ func TestJournalFailureFailsUnresolvedWritesAsUnknown(t *testing.T) {
 		const calls = 3
 		ended := make(chan error, calls)
 		for i := range calls {
-			go func() { ended <- c.put(context.Background(), strconv.Itoa(i)) }()
+			go func() { ended <- put(context.Background(), c, strconv.Itoa(i)) }()
 		}
 		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == calls }, testTimeout, time.Millisecond)
 		f.nodes[0].stop()
 		synctest.Wait() // wait until the client has noticed the lost attempts
 		fillDisk(t, path)
 		later := make(chan error, 1)
-		go func() { later <- c.put(context.Background(), "later") }()
+		go func() { later <- put(context.Background(), c, "later") }()
 		synctest.Wait()
 		f.nodes[0].start()
 		require.Equal(t, NotApplied, OutcomeOf(<-later))
@@ -106,10 +106,10 @@ func TestJournalFailureFailsUnresolvedWritesAsUnknown(t *testing.T) {
 func TestWriteCancelledDuringAFailingJournalWriteFinishesOnce(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	c := f.open(WithJournal(path))
-	require.NoError(t, c.put(testCtx(t), "earlier"))
+	require.NoError(t, put(testCtx(t), c, "earlier"))
 
 	stalled, resume := make(chan struct{}), make(chan struct{})
-	go c.driver.journal.Write(func() []journal.Change {
+	go driverOf(c).WriteJournal(func() []journal.Change {
 		close(stalled)
 		<-resume
 		return nil
@@ -118,20 +118,20 @@ func TestWriteCancelledDuringAFailingJournalWriteFinishesOnce(t *testing.T) {
 
 	ctx, giveUp := context.WithCancel(testCtx(t))
 	ended := make(chan error, 1)
-	go func() { ended <- c.put(ctx, "k") }()
+	go func() { ended <- put(ctx, c, "k") }()
 	require.Eventually(t, func() bool {
-		c.driver.mu.Lock()
-		defer c.driver.mu.Unlock()
-		return c.driver.engine.open == 1 && c.driver.engine.writes.Len() == 0
+		state := driverOf(c).State()
+		return state.Open == 1 && state.Unsent == 0
 	}, testTimeout, time.Millisecond, "the sender must have taken the write")
 	giveUp()
 	var unknown *UnknownError
 	require.ErrorAs(t, <-ended, &unknown)
-	c.driver.cancelCall(unknown.write.call)
+	_, err := unknown.Cancel(within(t, 0))
+	require.Equal(t, Unknown, OutcomeOf(err))
 
 	fillDisk(t, path)
 	close(resume)
-	_, err := unknown.Wait(testCtx(t))
+	_, err = unknown.Wait(testCtx(t))
 	require.ErrorIs(t, err, ErrJournalFailed)
 	require.Equal(t, NotApplied, OutcomeOf(err))
 }

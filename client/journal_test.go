@@ -16,14 +16,9 @@ import (
 )
 
 // crash stops the client as kill -9 would: it does not notify the cluster or flush the journal.
-func (c *Client) crash(t testing.TB) {
+func crash(t testing.TB, c *Client) {
 	t.Helper()
-	c.closing.Store(true)
-	c.driver.cancel()
-	c.driver.sessionConns.close()
-	c.driver.goroutines.Wait()
-	require.NoError(t, c.driver.journal.Close())
-	close(c.closed)
+	require.NoError(t, driverOf(c).Crash())
 }
 
 func journalPath(t testing.TB) string { return filepath.Join(t.TempDir(), "journal") }
@@ -57,7 +52,7 @@ func (f *fakeCluster) interruptAt(match func(*kvoncev1.Request) bool, write func
 }
 
 // incr increments the key "n" under the given label.
-func (c *Client) incr(ctx context.Context, label string) (int64, error) {
+func incr(ctx context.Context, c *Client, label string) (int64, error) {
 	r, err := c.Labeled(label).Increment(ctx, "n", 1)
 	return r.Value, err
 }
@@ -68,7 +63,7 @@ func TestLabeledCallRunsOnce(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	c := f.open(WithJournal(path))
 	for range 2 {
-		n, err := c.incr(testCtx(t), "a")
+		n, err := incr(testCtx(t), c, "a")
 		require.NoError(t, err)
 		require.EqualValues(t, 1, n)
 	}
@@ -101,7 +96,7 @@ func TestLabeledCallReplaysWithoutReadPermission(t *testing.T) {
 	})
 	c := f.open(WithJournal(journalPath(t)))
 	for range 2 {
-		n, err := c.incr(testCtx(t), "a")
+		n, err := incr(testCtx(t), c, "a")
 		require.NoError(t, err)
 		require.EqualValues(t, 1, n)
 	}
@@ -113,7 +108,7 @@ func TestLabeledFailureIsReplayed(t *testing.T) {
 	f.registry.set("n", "text")
 	for range 2 {
 		c := f.open(WithJournal(path))
-		_, err := c.incr(testCtx(t), "a")
+		_, err := incr(testCtx(t), c, "a")
 		require.ErrorIs(t, err, ErrNotANumber)
 		_, err = c.Labeled("b").CompareAndSwap(testCtx(t), Absent("n"), nil)
 		require.ErrorIs(t, err, ErrCompareFailed)
@@ -145,7 +140,7 @@ func TestLabelIsUsedByOneCallAtATime(t *testing.T) {
 	var calls sync.WaitGroup
 	for range 8 {
 		calls.Go(func() {
-			if n, err := c.incr(testCtx(t), "a"); err != nil || n != 1 {
+			if n, err := incr(testCtx(t), c, "a"); err != nil || n != 1 {
 				t.Error(n, err)
 			}
 		})
@@ -161,21 +156,21 @@ func TestJournalResolvesInFlightWritesAfterCrash(t *testing.T) {
 			f, path := newFakeCluster(t, 1), journalPath(t)
 			f.setScript(writes(always(a)))
 			c := f.open(WithJournal(path))
-			f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
+			f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
 			id := c.ClientID()
-			c.crash(t)
+			crash(t, c)
 
 			f.setScript(nil)
 			c = f.open(WithJournal(path))
 			require.Equal(t, id, c.ClientID())
-			n, err := c.incr(testCtx(t), "a")
+			n, err := incr(testCtx(t), c, "a")
 			require.NoError(t, err)
 			require.EqualValues(t, 1, n)
 			require.Equal(t, id, c.ClientID())
 			sent, cancelled := f.requests(isWrite)[0].request.GetWrite(), f.requests(isCancel)[0].request.GetCancel()
 			require.Equal(t, sent.GetSequence(), cancelled.GetSequence())
 			require.Equal(t, sent.GetSalt(), cancelled.GetSalt())
-			_, err = c.incr(testCtx(t), "b")
+			_, err = incr(testCtx(t), c, "b")
 			require.NoError(t, err)
 			require.Equal(t, "2", string(f.registry.view().keys["n"]))
 			require.NoError(t, c.Close(testCtx(t)))
@@ -189,12 +184,12 @@ func TestCrashDuringRegistrationDoesNotLeakAClient(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action { return loseResponse })
 	c := f.open(WithJournal(path))
-	err := f.interruptAt(isRegister, func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
+	err := f.interruptAt(isRegister, func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
 	require.Equal(t, NotApplied, OutcomeOf(err))
 	require.Eventually(t, func() bool { return len(f.registry.view().clients) == 1 }, testTimeout, time.Millisecond)
-	c.crash(t)
+	crash(t, c)
 	f.setScript(nil)
-	require.NoError(t, err1(f.open(WithJournal(path)).incr(testCtx(t), "a")))
+	require.NoError(t, err1(incr(testCtx(t), f.open(WithJournal(path)), "a")))
 	require.Len(t, f.registry.view().clients, 1)
 }
 
@@ -209,13 +204,13 @@ func TestCloseLeavesUnresolvedWritesToTheNextProcess(t *testing.T) {
 		return serve
 	})
 	c := f.open(WithJournal(path))
-	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
+	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
 	var unresolved *UnresolvedError
 	require.ErrorAs(t, c.Close(within(t, 50*time.Millisecond)), &unresolved)
 	require.Empty(t, f.registry.view().closes)
 	f.setScript(nil)
 	c = f.open(WithJournal(path))
-	n, err := c.incr(testCtx(t), "a")
+	n, err := incr(testCtx(t), c, "a")
 	require.NoError(t, err)
 	require.EqualValues(t, 1, n)
 	require.NoError(t, c.Close(testCtx(t)))
@@ -237,7 +232,7 @@ func TestG10JournalResolvesWritesOfExpiredClient(t *testing.T) {
 		f.interrupt(func(ctx context.Context) error { return err1(c.Labeled(key).Increment(ctx, key, 1)) })
 	}
 	old := c.ClientID()
-	c.crash(t)
+	crash(t, c)
 	f.setScript(nil)
 	f.registry.expire()
 	c = f.open(WithJournal(path))
@@ -260,17 +255,17 @@ func TestG8LabeledWriteOfUnknownClientNeverRunsAgain(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	f.setScript(writes(always(loseResponse)))
 	c := f.open(WithJournal(path))
-	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
-	c.crash(t)
+	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
+	crash(t, c)
 	f.setScript(nil)
 	f.registry.wipe()
 	c = f.open(WithJournal(path))
 	for range 2 {
-		_, err := c.incr(testCtx(t), "a")
+		_, err := incr(testCtx(t), c, "a")
 		require.ErrorIs(t, err, ErrUnknownClient)
 		require.Equal(t, Unknown, OutcomeOf(err))
 	}
-	_, err := c.incr(testCtx(t), "b")
+	_, err := incr(testCtx(t), c, "b")
 	require.NoError(t, err)
 	require.Equal(t, "2", string(f.registry.view().keys["n"]))
 }
@@ -283,7 +278,7 @@ func TestOutdatedJournalRejectsAllWrites(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f, path, old := newFakeCluster(t, 1), journalPath(t), journalPath(t)
 			c := f.open(WithJournal(path))
-			_, err := c.incr(testCtx(t), "a")
+			_, err := incr(testCtx(t), c, "a")
 			require.NoError(t, err)
 			copyFile(t, path, old)
 			f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
@@ -292,10 +287,10 @@ func TestOutdatedJournalRejectsAllWrites(t *testing.T) {
 				}
 				return serve
 			})
-			f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "b")) })
-			_, err = c.incr(testCtx(t), "c")
+			f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "b")) })
+			_, err = incr(testCtx(t), c, "c")
 			require.NoError(t, err)
-			c.crash(t)
+			crash(t, c)
 			f.setScript(nil)
 			if expire {
 				f.registry.expire()
@@ -303,12 +298,12 @@ func TestOutdatedJournalRejectsAllWrites(t *testing.T) {
 			for range 2 {
 				c = f.open(WithJournal(old))
 				for _, label := range []string{"b", "c", "d"} {
-					_, err = c.incr(testCtx(t), label)
+					_, err = incr(testCtx(t), c, label)
 					require.ErrorIs(t, err, ErrJournalOutdated)
 					require.Equal(t, Unknown, OutcomeOf(err), "the outdated journal cannot tell which labels have run")
-					require.Equal(t, NotApplied, OutcomeOf(c.put(testCtx(t), "k")), "it has no label, and was not sent")
+					require.Equal(t, NotApplied, OutcomeOf(put(testCtx(t), c, "k")), "it has no label, and was not sent")
 				}
-				c.crash(t)
+				crash(t, c)
 			}
 			require.Equal(t, "3", string(f.registry.view().keys["n"]))
 		})
@@ -345,13 +340,13 @@ func TestLabelsExpireByClusterTime(t *testing.T) {
 func TestOutdatedJournalIsDetectedAfterClose(t *testing.T) {
 	f, path, old := newFakeCluster(t, 1), journalPath(t), journalPath(t)
 	c := f.open(WithJournal(path))
-	_, err := c.incr(testCtx(t), "a")
+	_, err := incr(testCtx(t), c, "a")
 	require.NoError(t, err)
 	copyFile(t, path, old)
-	_, err = c.incr(testCtx(t), "b")
+	_, err = incr(testCtx(t), c, "b")
 	require.NoError(t, err)
 	require.NoError(t, c.Close(testCtx(t)))
-	_, err = f.open(WithJournal(old)).incr(testCtx(t), "b")
+	_, err = incr(testCtx(t), f.open(WithJournal(old)), "b")
 	require.ErrorIs(t, err, ErrJournalOutdated)
 	require.Equal(t, Unknown, OutcomeOf(err))
 	require.Equal(t, "2", string(f.registry.view().keys["n"]))
@@ -362,25 +357,25 @@ func TestJournalIsRejectedByAnotherCluster(t *testing.T) {
 	f, other, path := newFakeCluster(t, 1), newFakeCluster(t, 1), journalPath(t)
 	other.registry.incarnation = []byte("fedcba9876543210")
 	c := f.open(WithJournal(path))
-	_, err := c.incr(testCtx(t), "done")
+	_, err := incr(testCtx(t), c, "done")
 	require.NoError(t, err)
 	f.setScript(writes(always(loseResponse)))
-	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "in flight")) })
-	c.crash(t)
+	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "in flight")) })
+	crash(t, c)
 
 	c = other.open(WithJournal(path))
-	_, err = c.incr(testCtx(t), "done")
+	_, err = incr(testCtx(t), c, "done")
 	require.ErrorIs(t, err, ErrWrongCluster)
 	require.Equal(t, Unknown, OutcomeOf(err))
-	_, err = c.incr(testCtx(t), "new")
+	_, err = incr(testCtx(t), c, "new")
 	require.ErrorIs(t, err, ErrWrongCluster)
 	require.Equal(t, NotApplied, OutcomeOf(err))
-	requireUnknown(t, func(ctx context.Context) error { return err1(c.incr(ctx, "in flight")) })
-	c.crash(t)
+	requireUnknown(t, func(ctx context.Context) error { return err1(incr(ctx, c, "in flight")) })
+	crash(t, c)
 	require.Empty(t, other.registry.view().keys)
 
 	f.setScript(nil)
-	n, err := f.open(WithJournal(path)).incr(testCtx(t), "in flight")
+	n, err := incr(testCtx(t), f.open(WithJournal(path)), "in flight")
 	require.NoError(t, err)
 	require.EqualValues(t, 2, n)
 }
@@ -413,13 +408,13 @@ func TestOpenFailsWhenJournalCannotBeOpened(t *testing.T) {
 
 func TestInvalidLabelsAreRejected(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	_, err := f.open().incr(testCtx(t), "a")
+	_, err := incr(testCtx(t), f.open(), "a")
 	require.ErrorIs(t, err, ErrInvalid, "there is no journal")
 	c := f.open(WithJournal(journalPath(t)))
 	for _, label := range []string{"", string(make([]byte, MaxLabelBytes+1))} {
-		_, err = c.incr(testCtx(t), label)
+		_, err = incr(testCtx(t), c, label)
 		require.ErrorIs(t, err, ErrInvalid)
 	}
-	_, err = c.incr(testCtx(t), string(make([]byte, MaxLabelBytes)))
+	_, err = incr(testCtx(t), c, string(make([]byte, MaxLabelBytes)))
 	require.NoError(t, err)
 }

@@ -127,7 +127,7 @@ func TestCompareAndSwap(t *testing.T) {
 func TestCompareAndSwapFailureIsReportedByWaitAndCancel(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
-	require.NoError(t, c.put(testCtx(t), "k"))
+	require.NoError(t, put(testCtx(t), c, "k"))
 	f.setScript(writes(func() action { return ignore }))
 	swap := func(ctx context.Context) error { return errOf(c.CompareAndSwap(ctx, Absent("k"), []byte("2"))) }
 	waited, cancelled := requireUnknown(t, swap), requireUnknown(t, swap)
@@ -149,9 +149,9 @@ func TestListReadsRangesInPages(t *testing.T) {
 	c := f.open()
 	ctx := testCtx(t)
 	for i := range 5 {
-		require.NoError(t, c.put(ctx, fmt.Sprintf("p/%d", i)))
+		require.NoError(t, put(ctx, c, fmt.Sprintf("p/%d", i)))
 	}
-	require.NoError(t, c.put(ctx, "q"))
+	require.NoError(t, put(ctx, c, "q"))
 	require.Equal(t, []string{"p/0", "p/1", "p/2", "p/3", "p/4"}, keys(t, c.List(ctx, "p/")))
 	require.Equal(t, []string{"p/0", "p/1", "p/2"}, keys(t, c.List(ctx, "p/", Limit(3))))
 	require.Equal(t, []string{"p/3", "p/4", "q"}, keys(t, c.Range(ctx, "p/3", "")))

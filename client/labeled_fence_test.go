@@ -30,7 +30,7 @@ func TestLabelIgnoresTheFence(t *testing.T) {
 		run(c)
 		_, err := c.Labeled("plain").Increment(ctx, "n", 1)
 		require.NoError(t, err)
-		c.crash(t)
+		crash(t, c)
 
 		c, l = f.another(WithJournal(path)), f.relock(l)
 		run(c)
@@ -68,7 +68,7 @@ func TestLabelSendsANewFenceOnlyAfterADefiniteFailure(t *testing.T) {
 		l = f.relock(l)
 		_, err = c.Labeled("a").Fenced(l.Key()).Increment(within(t, time.Second), "n", 1)
 		require.Equal(t, Unknown, OutcomeOf(err), "%v", err)
-		c.crash(t)
+		crash(t, c)
 
 		r, err := f.another(WithJournal(path)).Labeled("a").Fenced(l.Key()).Increment(ctx, "n", 1)
 		require.NoError(t, err)

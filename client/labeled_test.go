@@ -35,8 +35,8 @@ func (f *fakeCluster) crashDuringIncrement(path string, a action) {
 	f.t.Helper()
 	f.setScript(writes(always(a)))
 	c := f.open(WithJournal(path))
-	f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
-	c.crash(f.t)
+	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
+	crash(f.t, c)
 	f.setScript(nil)
 }
 
@@ -56,11 +56,11 @@ func TestG4AppliedTransferIsNotReportedAsFailed(t *testing.T) {
 		ctx, path := t.Context(), journalPath(t)
 		f.store("alice", "10")
 		c, link := f.overFaultyLink(WithJournal(path))
-		require.NoError(t, c.put(ctx, "connected"))
+		require.NoError(t, put(ctx, c, "connected"))
 		link.loseResponses()
 		_, err := payBob(within(t, time.Second), c.Labeled("t1"), "12:00")
 		require.Equal(t, Unknown, OutcomeOf(err))
-		c.crash(t)
+		crash(t, c)
 
 		_, err = payBob(ctx, f.another(WithJournal(path)).Labeled("t1"), "12:01")
 		require.Equal(t, "10", f.value("bob"))
@@ -75,7 +75,7 @@ func TestDifferentCommandTakesALabelWhoseWriteNeverRan(t *testing.T) {
 	r, err := c.Labeled("a").Increment(testCtx(t), "n", 5)
 	require.NoError(t, err)
 	require.EqualValues(t, 5, r.Value)
-	requireLabelUsed(t, err1(c.incr(testCtx(t), "a")))
+	requireLabelUsed(t, err1(incr(testCtx(t), c, "a")))
 }
 
 func TestDifferentCommandCannotTakeAnUnresolvedLabel(t *testing.T) {
@@ -83,7 +83,7 @@ func TestDifferentCommandCannotTakeAnUnresolvedLabel(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.setScript(writes(always(ignore)))
 		c := f.open(WithJournal(journalPath(t)))
-		f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
+		f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
 		_, err := c.Labeled("a").Increment(within(t, time.Second), "n", 5)
 		requireLabelUsed(t, err)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -94,20 +94,20 @@ func TestRejectionKeepsItsLabel(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.registry.set("n", "text")
 	c := f.open(WithJournal(journalPath(t)))
-	require.ErrorIs(t, err1(c.incr(testCtx(t), "a")), ErrNotANumber)
+	require.ErrorIs(t, err1(incr(testCtx(t), c, "a")), ErrNotANumber)
 	requireLabelUsed(t, err1(c.Labeled("a").Increment(testCtx(t), "other", 1)))
 }
 
 func TestG1OrphanedWriteIsNeverSentAgain(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open(WithJournal(journalWithOrphan(t)))
-	_, err := c.incr(testCtx(t), "a")
+	_, err := incr(testCtx(t), c, "a")
 	require.Equal(t, Unknown, OutcomeOf(err))
 	requireLabelUsed(t, err1(c.Labeled("a").Increment(testCtx(t), "n", 5)))
 	require.Empty(t, f.requests(isWrite))
 
 	require.NoError(t, c.Forget(testCtx(t), "a"))
-	require.NoError(t, err1(c.incr(testCtx(t), "a")))
+	require.NoError(t, err1(incr(testCtx(t), c, "a")))
 }
 
 // A retry can be invalid although the first attempt was not, for example because it computes a TTL
@@ -143,14 +143,14 @@ func TestJournalResumesAfterARestoredClusterRejectsItsProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, path := newFakeCluster(t, 1), journalPath(t)
 		c := f.open(WithJournal(path))
-		require.NoError(t, err1(c.incr(testCtx(t), "a")))
-		c.crash(t)
+		require.NoError(t, err1(incr(testCtx(t), c, "a")))
+		crash(t, c)
 		f.registry.restoreAs(successor)
 		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return refuse(kvoncev1.Code_NOT_READY) })
 		c = f.open(WithJournal(path))
 		require.Eventually(t, func() bool { return len(f.requests(isCancel)) > 0 }, testTimeout, time.Millisecond)
 		synctest.Wait()
 		f.setScript(nil)
-		require.NoError(t, err1(c.incr(testCtx(t), "b")))
+		require.NoError(t, err1(incr(testCtx(t), c, "b")))
 	})
 }

@@ -7,12 +7,16 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 func TestLockIsGrantedInArrivalOrder(t *testing.T) {
@@ -125,36 +129,6 @@ func TestLockContextIsCancelledBeforeNextHolderGetsTheLock(t *testing.T) {
 		require.ErrorIs(t, holder.Unlock(t.Context()), ErrLockLost)
 		require.NoError(t, next.lock.Unlock(t.Context()))
 		require.NoError(t, f.mustLock(c).Context().Err(), "a later call registers again")
-	})
-}
-
-func TestLockContextDetectsExpiryAfterProcessPause(t *testing.T) {
-	withLocks(t, func(t *testing.T, f *inboxFixture) {
-		c, link := f.overFaultyLink()
-		l := f.mustLock(c)
-		link.cut()
-		<-time.After(time.Second)
-		l.entry.lifetime.timer.Stop() // as if the process was paused before the timer fired
-		<-time.After(time.Until(l.ValidUntil()))
-		require.Error(t, l.Context().Err())
-	})
-}
-
-// Timers do not advance while the machine is suspended, so the deadline can pass long before its
-// timer fires.
-func TestLifetimeIsCancelledPromptlyAfterSystemSuspend(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := newLifetime(&identity{ttlMs: uint64(DefaultLockTTL.Milliseconds()), confirmed: time.Now()}, codeLockLost)
-		done := l.Done()
-		<-time.After(2 * time.Second)
-		l.extend(time.Now())
-		<-time.After(2 * time.Second)
-		woke := time.Now()
-		l.mu.Lock()
-		l.deadline = woke
-		l.mu.Unlock()
-		<-done
-		require.Less(t, time.Since(woke), DefaultLockTTL/20)
 	})
 }
 
@@ -305,24 +279,49 @@ func TestMessageRejectsATransactionWhoseFenceItWouldIgnore(t *testing.T) {
 	})
 }
 
+// waiterSpy records what a client reads and watches.
+type waiterSpy struct {
+	grpc.ClientStream
+	reads   *atomic.Int64
+	watched *atomic.Value // the first key of the latest watch
+}
+
+func (s waiterSpy) SendMsg(m any) error {
+	switch m := m.(type) {
+	case *kvoncev1.WatchRequest:
+		s.watched.Store(string(m.GetStart()))
+	case *kvoncev1.SessionRequest:
+		for _, r := range m.GetRequests() {
+			if r.GetRead() != nil {
+				s.reads.Add(1)
+			}
+		}
+	}
+	return s.ClientStream.SendMsg(m)
+}
+
 func TestWaiterReadsOnlyItsNearestPredecessors(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
+		var reads atomic.Int64
+		var watched atomic.Value
+		spy := func(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer,
+			o ...grpc.CallOption) (grpc.ClientStream, error) {
+			s, err := open(ctx, d, cc, method, o...)
+			return waiterSpy{s, &reads, &watched}, err
+		}
 		f.mustLock(f.Client)
 		f.set("page_keys", watchedPredecessors+2)
 		for range 5 * watchedPredecessors {
 			f.enqueue(t.Context(), f.Client)
 		}
-		queue := f.queue()
-		last := len(queue) - 1
-		entry := queueEntry{owner: f.Client, name: "job", key: queue[last]}
+		ahead := f.queue()
+		f.enqueue(t.Context(), f.another(WithDialOptions(grpc.WithChainStreamInterceptor(spy))))
+		time.Sleep(time.Second)
+		require.Equal(t, ahead[len(ahead)-watchedPredecessors], watched.Load())
 
-		const roundTrip = 10 * time.Millisecond // of virtual time, which counts the requests
-		f.latency.Store(int64(roundTrip))
-		start := time.Now()
-		require.NoError(t, entry.readPredecessors(t.Context()))
-		require.Less(t, time.Since(start), 4*roundTrip)
-		f.latency.Store(0)
-		require.Equal(t, queue[last-watchedPredecessors:last], entry.ahead)
-		require.True(t, entry.more)
+		require.NoError(t, err1(f.Delete(t.Context(), ahead[len(ahead)-1])))
+		time.Sleep(time.Second)
+		require.Equal(t, ahead[len(ahead)-1-watchedPredecessors], watched.Load())
+		require.EqualValues(t, 1, reads.Load())
 	})
 }

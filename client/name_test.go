@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -16,9 +17,9 @@ import (
 func TestClientNames(t *testing.T) {
 	host, err := os.Hostname()
 	require.NoError(t, err)
-	program := `[\w.-]+@` + namePart(host)
+	program := `[\w.-]+@` + regexp.MustCompile(`[^\w.-]+`).ReplaceAllString(host, "_")
 	process := fmt.Sprint(program, ":", os.Getpid())
-	longest := strings.Repeat("n", maxNameBytes)
+	longest := strings.Repeat("n", 256)
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		for _, tc := range []struct {
 			option      Option
@@ -59,16 +60,16 @@ func TestPendingRegistrationSurvivesANameChange(t *testing.T) {
 			f, journal := newFakeCluster(t, 1), WithJournal(journalPath(t))
 			f.setScript(func(*fakeNode, *kvoncev1.Request) action { return loseResponse })
 			c := f.open(append(tc.before, journal)...)
-			require.Error(t, f.interruptAt(isRegister, func(ctx context.Context) error { return err1(c.incr(ctx, "a")) }))
+			require.Error(t, f.interruptAt(isRegister, func(ctx context.Context) error { return err1(incr(ctx, c, "a")) }))
 			require.Eventually(t, func() bool { return len(f.registry.view().clients) == 1 }, testTimeout, time.Millisecond)
-			c.crash(t)
+			crash(t, c)
 			f.setScript(nil)
 			// The last process resumes a completed registration, again under another name.
 			for _, options := range [][]Option{tc.after, tc.before} {
 				c = f.open(append(options, journal)...)
-				require.NoError(t, err1(c.incr(testCtx(t), "a")))
+				require.NoError(t, err1(incr(testCtx(t), c, "a")))
 				require.NoError(t, err1(c.Increment(testCtx(t), "other", 1)))
-				c.crash(t)
+				crash(t, c)
 			}
 			require.Equal(t, "1", string(f.registry.view().keys["n"]))
 			require.Len(t, f.registry.view().clients, 2, "only the first client is left to expire")

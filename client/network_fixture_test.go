@@ -29,6 +29,7 @@ type clientNetwork struct {
 	routes    map[string]*memcluster.Node // an address that maps to nil drops all packets
 	listeners map[*memcluster.Node]*bufconn.Listener
 	servers   map[*memcluster.Node]*transport.Server
+	conns     []net.Conn
 	clients   []*Client
 }
 
@@ -78,7 +79,23 @@ func (n *clientNetwork) dial(ctx context.Context, addr string) (net.Conn, error)
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return listener.DialContext(ctx)
+	conn, err := listener.DialContext(ctx)
+	if err == nil {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.conns = append(n.conns, conn)
+	}
+	return conn, err
+}
+
+// dropConnections closes all connections, as a load balancer may.
+func (n *clientNetwork) dropConnections() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, conn := range n.conns {
+		_ = conn.Close() // It may be closed already.
+	}
+	n.conns = nil
 }
 
 func (n *clientNetwork) open(options ...Option) *Client {
@@ -106,10 +123,6 @@ func (noDNS) Scheme() string { return "dns" }
 
 // connectedNode returns the ID of the node that has the client's session.
 func connectedNode(c *Client) string {
-	c.driver.mu.Lock()
-	defer c.driver.mu.Unlock()
-	if c.driver.engine.stream == nil {
-		return ""
-	}
-	return c.driver.engine.stream.node
+	_, node := driverOf(c).Connection()
+	return node
 }

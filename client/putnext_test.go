@@ -103,7 +103,7 @@ func TestFailureReportsItsKeyOutsideItsText(t *testing.T) {
 				return nil, nil
 			})
 			require.ErrorIs(t, out.dead, ErrAttemptsExhausted)
-			require.NotContains(t, f.lettersOf(c.name, payment.Key)[0].Text, "secret")
+			require.NotContains(t, f.lettersOf(nameOf(c), payment.Key)[0].Text, "secret")
 		}
 	})
 }
@@ -113,10 +113,14 @@ func TestRelationThatTheNodeDoesNotKnowIsNotTheFaultOfTheMessage(t *testing.T) {
 		Code: kvoncev1.Code_INVALID_ARGUMENT, Message: "messages[1]: compare.relation is 6, must be 1 to 4",
 	}
 	require.False(t, isTxnFailure(convert.Error("process", "", ofLastRelease, NotApplied)))
+}
 
+func TestRelationThatTheNodeDoesNotKnowNamesTheRemedy(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		const future = 257 // As a byte, it would mean equal.
-		_, err := f.Txn().If(Number("n").is(future, 0)).Commit(t.Context())
+		compare := &kvoncev1.Compare{Key: []byte("n"), Relation: future, Target: &kvoncev1.Compare_Number{}}
+		txn := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{Compares: []*kvoncev1.Compare{compare}}}}
+		_, err := driverOf(f.Client).NewWrite(command{Proto: txn}).Run(t.Context())
 		require.Regexp(t, "UNKNOWN_COMMAND.*upgrade all members", err)
 	})
 }

@@ -38,7 +38,7 @@ func dialByHost(t *testing.T) Option {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		case slowHost:
-			time.Sleep(3 * staggerDelay)
+			time.Sleep(3 * StaggerDelay)
 		}
 		port, s := bufconn.Listen(1<<16), grpc.NewServer()
 		kvoncev1.RegisterClusterServer(s, &fakeLeader{address: addr})
@@ -56,10 +56,10 @@ func TestUnresponsiveNodesDoNotBlockAQuery(t *testing.T) {
 	}{
 		"well:1 well:2":            {"well:1", 0},
 		"down:1 down:2 well:3":     {"well:3", 0},
-		"silent:1 silent:2 well:3": {"well:3", 2 * staggerDelay},
-		"silent:1 silent:1 well:2": {"well:2", staggerDelay},
-		"silent:1 down:2 well:3":   {"well:3", staggerDelay},
-		"slow:1 silent:2 down:3":   {"slow:1", 3 * staggerDelay},
+		"silent:1 silent:2 well:3": {"well:3", 2 * StaggerDelay},
+		"silent:1 silent:1 well:2": {"well:2", StaggerDelay},
+		"silent:1 down:2 well:3":   {"well:3", StaggerDelay},
+		"slow:1 silent:2 down:3":   {"slow:1", 3 * StaggerDelay},
 	} {
 		t.Run(endpoints, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -67,9 +67,9 @@ func TestUnresponsiveNodesDoNotBlockAQuery(t *testing.T) {
 				require.NoError(t, err)
 				defer c.Close(t.Context())
 				began := time.Now()
-				leader, err := c.driver.findLeader(testCtx(t))
+				leader, err := driverOf(c).FindLeader(testCtx(t))
 				require.NoError(t, err)
-				require.Equal(t, hosts.Replace(want.from), leader.address)
+				require.Equal(t, hosts.Replace(want.from), leader)
 				require.Equal(t, want.after, time.Since(began))
 			})
 		})
@@ -80,7 +80,7 @@ func TestDenialIsFinalOnlyAfterAllNodesWereTried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1).open()
 		query := func(responses ...codes.Code) error {
-			return err1(firstSuccess(testCtx(t), c.driver, "settings", nil, func(yield func(int, error) bool) {
+			return err1(driverOf(c).FirstSuccess(testCtx(t), func(yield func(int, error) bool) {
 				for i, code := range responses {
 					if !yield(i, status.Error(code, "scripted")) {
 						return

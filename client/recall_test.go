@@ -44,11 +44,11 @@ func TestRecallReturnsATransferThatWasAppliedBeforeACrash(t *testing.T) {
 		ctx, path := t.Context(), journalPath(t)
 		f.store("alice", "10")
 		c, link := f.overFaultyLink(WithJournal(path))
-		require.NoError(t, c.put(ctx, "connected"))
+		require.NoError(t, put(ctx, c, "connected"))
 		link.loseResponses()
 		_, err := payBob(within(t, time.Second), c.Labeled("t1"), "12:00")
 		require.Equal(t, Unknown, OutcomeOf(err))
-		c.crash(t)
+		crash(t, c)
 
 		r, err := recallUsed(ctx, t, f.another(WithJournal(path)), "t1")
 		require.NoError(t, err)
@@ -173,7 +173,7 @@ func TestRecallWaitsForAWriteWhoseCallerHasLeft(t *testing.T) {
 		f, late := newFakeCluster(t, 1), make(chan struct{})
 		f.setScript(writes(always(action{apply: true, until: late})))
 		c := f.open(WithJournal(journalPath(t)))
-		f.interrupt(func(ctx context.Context) error { return err1(c.incr(ctx, "a")) })
+		f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
 		requireRecallUnknown(within(t, 10*time.Millisecond), t, c, "a", context.DeadlineExceeded)
 		close(late)
 		r, err := recallUsed(testCtx(t), t, c, "a")
@@ -220,7 +220,7 @@ func TestG4ConditionalWriteWithoutAResponseIsNotReportedAsApplied(t *testing.T) 
 		f.setScript(writes(always(loseResponse)))
 		c := f.open(WithJournal(path))
 		f.interrupt(func(ctx context.Context) error { return first(ctx, c) })
-		c.crash(t)
+		crash(t, c)
 		f.setScript(nil)
 		f.registry.expire()
 
@@ -238,7 +238,7 @@ func TestRecallReportsAnOrphanedWriteAsUnknown(t *testing.T) {
 func TestRecallReportsAWriteThatARestoreMayHaveLostAsUnknown(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	c := f.open(WithJournal(path))
-	require.NoError(t, err1(c.incr(testCtx(t), "a")))
+	require.NoError(t, err1(incr(testCtx(t), c, "a")))
 	require.NoError(t, c.Close(testCtx(t)))
 	f.registry.restoreAs(successor)
 	f.registry.last.LastIndex = 1 // restored from an old backup
@@ -253,12 +253,12 @@ func TestRecallRejectsAnotherCluster(t *testing.T) {
 		f, other, path := newFakeCluster(t, 1), newFakeCluster(t, 1), journalPath(t)
 		other.registry.incarnation = []byte(successor)
 		c := f.open(WithJournal(path))
-		require.NoError(t, err1(c.incr(testCtx(t), "a")))
-		c.crash(t)
+		require.NoError(t, err1(incr(testCtx(t), c, "a")))
+		crash(t, c)
 		c = other.open(WithJournal(path))
 		requireRecallUnknown(testCtx(t), t, c, "a", ErrWrongCluster)
 		requireRecallUnknown(testCtx(t), t, c, "unused", ErrWrongCluster)
-		c.crash(t)
+		crash(t, c)
 	})
 }
 
@@ -266,10 +266,10 @@ func TestRecallDoesNotTrustAnOutdatedJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, path, old := newFakeCluster(t, 1), journalPath(t), journalPath(t)
 		c := f.open(WithJournal(path))
-		require.NoError(t, err1(c.incr(testCtx(t), "a")))
+		require.NoError(t, err1(incr(testCtx(t), c, "a")))
 		copyFile(t, path, old)
-		require.NoError(t, err1(c.incr(testCtx(t), "b")))
-		c.crash(t)
+		require.NoError(t, err1(incr(testCtx(t), c, "b")))
+		crash(t, c)
 
 		late := make(chan struct{})
 		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
@@ -282,7 +282,7 @@ func TestRecallDoesNotTrustAnOutdatedJournal(t *testing.T) {
 		requireRecallUnknown(within(t, 10*time.Millisecond), t, c, "b", context.DeadlineExceeded)
 		time.AfterFunc(10*time.Millisecond, func() { close(late) })
 		requireRecallUnknown(testCtx(t), t, c, "b", ErrJournalOutdated)
-		c.crash(t)
+		crash(t, c)
 		requireRecallUnknown(testCtx(t), t, f.open(WithJournal(old)), "b", ErrJournalOutdated)
 	})
 }
@@ -302,22 +302,22 @@ func TestRecallNeedsNoKeyPermission(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, path := t.Context(), journalPath(t)
 		f.enableAuthentication()
-		defer f.driver.Stop()
+		defer driverOf(f.Client).Stop()
 		token := f.issueToken("worker", 0)
 		c := f.connect(WithJournal(path), WithToken(token))
-		require.NoError(t, err1(c.incr(ctx, "a")))
-		c.crash(t)
+		require.NoError(t, err1(incr(ctx, c, "a")))
+		crash(t, c)
 		f.permitWorker(false)
 
 		c = f.connect(WithJournal(path), WithToken(token))
 		requireUnused(t, c, "b")
 		require.NoError(t, err1(recallUsed(ctx, t, c, "a")))
-		require.ErrorIs(t, err1(c.incr(ctx, "b")), ErrNotAllowed)
+		require.ErrorIs(t, err1(incr(ctx, c, "b")), ErrNotAllowed)
 		requireUnused(t, c, "b") // A denied write never reaches the log, so it does not keep its label.
-		c.crash(t)
+		crash(t, c)
 
 		c = f.connect(WithJournal(path), WithToken("invalid"))
-		defer c.driver.Stop()
+		defer driverOf(c).Stop()
 		requireRecallUnknown(ctx, t, c, "a", ErrUnauthenticated)
 	})
 }
@@ -330,13 +330,13 @@ func TestManualShowsTheTestedRecallExample(t *testing.T) {
 func TestRecallOfAnUnusedLabelWaitsForNeitherDiskNorCluster(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open(WithJournal(journalPath(t)))
-	require.NoError(t, err1(c.incr(testCtx(t), "a")))
+	require.NoError(t, err1(incr(testCtx(t), c, "a")))
 	f.nodes[0].stop()
-	defer c.crash(t)
+	defer crash(t, c)
 	stalled := make(chan struct{})
 	resume, stop := context.WithTimeout(t.Context(), testTimeout)
 	defer stop()
-	go c.driver.journal.Write(func() []journal.Change {
+	go driverOf(c).WriteJournal(func() []journal.Change {
 		close(stalled)
 		<-resume.Done()
 		return nil
@@ -384,7 +384,7 @@ func BenchmarkRecallUnused(b *testing.B) {
 		changes = append(changes, journal.Sent(label, &kvoncev1.Write{Sequence: 1, Command: incrementOf(label, 1)}))
 		changes = append(changes, journal.Resolved(1, label, &kvoncev1.Response{Index: 1}, 0))
 	}
-	require.NoError(b, c.driver.journal.Write(func() []journal.Change { return changes }))
+	require.NoError(b, driverOf(c).WriteJournal(func() []journal.Change { return changes }))
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		label := "request " + strconv.Itoa(labels+i%labels) + " unused"

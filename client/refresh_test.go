@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/consume"
 )
 
 func requireNotApplied(t *testing.T, want, err error) {
@@ -74,7 +76,7 @@ func TestRefreshReportsAMissingKey(t *testing.T) {
 func TestLabeledRefreshReplaysAMissingKey(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c := f.connect(WithJournal(filepath.Join(t.TempDir(), "journal")))
-		defer c.driver.Stop()
+		defer driverOf(c).Stop()
 		for range 2 {
 			_, err := c.Labeled("renew").Refresh(t.Context(), "s", time.Hour)
 			requireNotApplied(t, ErrNotFound, err)
@@ -90,6 +92,6 @@ func TestMissingKeyOfAHandlersPutCountsAsAFailedAttempt(t *testing.T) {
 			w.Txn.Then(OpPut("expired", nil, KeepTTL()))
 			return nil, nil
 		})
-		require.Equal(t, actionDeadLetter, d.action)
+		require.Equal(t, consume.ActionDeadLetter, d.Action)
 	})
 }

@@ -25,7 +25,7 @@ func (f *inboxFixture) reject(c *Consumer, keys ...string) {
 
 func (f *inboxFixture) readmit(c *Consumer, keys ...string) {
 	for _, key := range keys {
-		_, err := f.Inbox().Retry(f.t.Context(), DeadLetter{Consumer: c.name, Key: key, Fingerprint: fingerprintOf(&Message{})})
+		_, err := f.Inbox().Retry(f.t.Context(), DeadLetter{Consumer: nameOf(c), Key: key, Fingerprint: fingerprint(nil)})
 		require.NoError(f.t, err)
 	}
 }
@@ -159,7 +159,7 @@ func TestReplayNeedsTheRecordThatCausedADeadLetter(t *testing.T) {
 		for _, reason := range []string{conflict.Error(), rejection.Error(), doubt.Error(), ""} {
 			letters.Publish("m", 1, Envelope{Copy: DeadLetterCopy{Consumer: "c", Time: time.Now(), Reason: reason}})
 		}
-		_, err = f.Inbox().Discard(t.Context(), DeadLetter{Consumer: "c", Key: "m0", Fingerprint: fingerprintOf(&Message{})})
+		_, err = f.Inbox().Discard(t.Context(), DeadLetter{Consumer: "c", Key: "m0", Fingerprint: fingerprint(nil)})
 		require.NoError(t, err)
 		time.Sleep(6 * time.Second)
 

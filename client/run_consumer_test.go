@@ -77,10 +77,10 @@ func TestRunProcessesRepublishedDeadLettersAfterOperatorAction(t *testing.T) {
 func TestRunConsumesNoMessagesIfPermissionIsDenied(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		root := f.connect(WithToken(f.addUser("root", &kvoncev1.Grant{Right: kvoncev1.Grant_ADMINISTER})))
-		defer root.driver.Stop()
+		defer driverOf(root).Stop()
 		worker := f.connect(WithToken(f.addUser("worker",
 			&kvoncev1.Grant{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Name: []byte("payments")})))
-		defer worker.driver.Stop()
+		defer driverOf(worker).Stop()
 		_, err := root.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
 		require.NoError(t, err)
 

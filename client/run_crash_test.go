@@ -28,19 +28,19 @@ func (f *inboxFixture) restartUntilEmpty(
 		var crashed atomic.Bool
 		h := handler(func() {
 			crashed.Store(true)
-			worker.driver.Stop()
+			driverOf(worker).Stop()
 			cancel()
 		})
 		var running sync.WaitGroup
 		running.Go(func() {
-			s := worker.Consumer(name, options...).forRun().store(h)
+			s := storeOf(forRun(worker.Consumer(name, options...)), h)
 			s.SuspectTurn = make(chan struct{}, 1)
 			_ = consume.Run(ctx, s, source, WithConcurrency(8))
 		})
 		assert.Eventually(f.t, func() bool { return source.Empty() || ctx.Err() != nil }, time.Hour, 100*time.Millisecond)
 		cancel()
 		running.Wait()
-		worker.driver.Stop()
+		driverOf(worker).Stop()
 		if !crashed.Load() {
 			break
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
 )
 
@@ -64,20 +65,21 @@ func TestHeldMessagesUseTheRepairedInput(t *testing.T) {
 
 func TestResultThatWaitedForTheClusterIsDiscardedByAPause(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		c := f.Consumer("c", WithoutLease()).forRun()
-		waiting, other := c.newTask(payment), c.newTask(Message{Key: "other"})
-		waiting.unrecorded = c.newWork(&waiting.message)
-		waiting.unrecorded.Txn.Then(OpIncrement("outdated", 1))
+		c := forRun(f.Consumer("c", WithoutLease()))
+		waiting, other := newRunTask(c, payment, nil), newRunTask(c, Message{Key: "other"}, nil)
+		f.stopServing()
+		require.Equal(t, consume.ActionWait, waiting.attempt(within(t, time.Second), applying(OpIncrement("outdated", 1))).Action)
+		f.serve()
 
 		succeeds(t)(f.Inbox().Pause(t.Context(), "c"))
-		require.ErrorIs(t, other.attempt(t.Context(), countMessage).err, ErrPaused)
-		require.ErrorIs(t, waiting.attempt(t.Context(), countMessage).err, ErrPaused)
+		require.ErrorIs(t, other.attempt(t.Context(), countMessage).Err, ErrPaused)
+		require.ErrorIs(t, waiting.attempt(t.Context(), countMessage).Err, ErrPaused)
 		succeeds(t)(f.Inbox().Resume(t.Context(), "c"))
-		require.NoError(t, other.attempt(t.Context(), countMessage).err)
+		require.NoError(t, other.attempt(t.Context(), countMessage).Err)
 
 		d := waiting.attempt(t.Context(), countMessage)
-		require.NoError(t, d.err)
-		require.Zero(t, d.receipt.Attempts, "after the pause, a message needs no grant")
+		require.NoError(t, d.Err)
+		require.Zero(t, f.record(c).Attempts, "after the pause, a message needs no grant")
 		require.Equal(t, []string{"2", ""}, []string{f.value("count"), f.value("outdated")})
 	})
 }

@@ -19,11 +19,9 @@ func TestBacklogDelaysTheEscapeFromASilentNodeOnlyAfterATimeout(t *testing.T) {
 			f := newFakeCluster(t, 1)
 			f.registry.ttlMs = 5000
 			c := f.open(WithTTL(5 * time.Second))
-			require.NoError(t, c.put(testCtx(t), "k"))
+			require.NoError(t, put(testCtx(t), c, "k"))
 			if ephemeral {
-				c.driver.mu.Lock()
-				c.driver.lifetimeLocked(c.driver.engine.id)
-				c.driver.mu.Unlock()
+				driverOf(c).MarkOwner()
 			}
 			f.setScript(func(*fakeNode, *kvoncev1.Request) action { return ignore })
 			for range 60 {
@@ -33,7 +31,7 @@ func TestBacklogDelaysTheEscapeFromASilentNodeOnlyAfterATimeout(t *testing.T) {
 
 			time.Sleep(100 * time.Millisecond)
 			next := currentStream(c)
-			time.Sleep(limit + c.config.timing.check)
+			time.Sleep(limit + CheckInterval)
 			require.True(t, next != nil && next == currentStream(c), "the link may be slow")
 		})
 	}

@@ -19,17 +19,17 @@ import (
 func futureOp() Op {
 	op := &kvoncev1.Op{}
 	op.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 1000, protowire.BytesType), nil))
-	return Op{pb: op}
+	return opOf(op)
 }
 
 func TestOperationThatTheNodeDoesNotKnowNamesTheRemedy(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.enableAuthentication()
-		defer f.driver.Stop()
+		defer driverOf(f.Client).Stop()
 		worker := f.connect(WithToken(f.issueToken("worker", 0)))
-		defer worker.driver.Stop()
+		defer driverOf(worker).Stop()
 		_, writeErr := worker.Txn().Then(futureOp()).Commit(t.Context())
-		_, _, readErr := worker.read(t.Context(), "future read", readOptionsOf(nil))
+		_, readErr := driverOf(worker).Read(t.Context(), "future read", &kvoncev1.Read{})
 		for _, err := range []error{writeErr, readErr} {
 			requireNotApplied(t, ErrInvalid, err)
 			require.Regexp(t, "UNKNOWN_COMMAND.*upgrade all members", err)
@@ -70,11 +70,11 @@ func TestRunWaitsForTheClusterToKnowAnOperation(t *testing.T) {
 }
 
 func (f *inboxFixture) requireNoFailures(c *Consumer) {
-	record, err := f.Inbox().Message(f.t.Context(), c.name, payment.Key)
+	record, err := f.Inbox().Message(f.t.Context(), nameOf(c), payment.Key)
 	if err != nil {
 		require.ErrorIs(f.t, err, ErrNotFound)
 	}
-	require.Zero(f.t, record.Failures, c.name)
+	require.Zero(f.t, record.Failures, nameOf(c))
 }
 
 func TestEmptyOperationIsTheFaultOfTheMessage(t *testing.T) {
@@ -106,11 +106,11 @@ func TestUnknownOperationAfterALostAttemptLeavesItsLabelFree(t *testing.T) {
 				}
 				return serve
 			})
-			_, err := c.incr(t.Context(), label)
+			_, err := incr(t.Context(), c, label)
 			requireNotApplied(t, ErrInvalid, err)
 			require.ErrorContains(t, err, "UNKNOWN_COMMAND")
 			requireUnused(t, c, label)
 		}
-		c.crash(t)
+		crash(t, c)
 	})
 }

@@ -30,8 +30,8 @@ func requireUnknown(t testing.TB, write func(context.Context) error) *UnknownErr
 	return u
 }
 
-func put(c *Client, key string) func(context.Context) error {
-	return func(ctx context.Context) error { return c.put(ctx, key) }
+func putting(c *Client, key string) func(context.Context) error {
+	return func(ctx context.Context) error { return put(ctx, c, key) }
 }
 
 func isCancel(r *kvoncev1.Request) bool { return r.GetCancel() != nil }
@@ -87,14 +87,14 @@ func TestWriteIsNotAppliedIfAllAttemptsWereRefused(t *testing.T) {
 			return refuseFor(time.Minute)
 		}))
 		c := f.open()
-		err := c.put(within(t, 200*time.Millisecond), "a")
+		err := put(within(t, 200*time.Millisecond), c, "a")
 		require.Equal(t, NotApplied, OutcomeOf(err), err)
 		require.ErrorIs(t, err, ErrUnavailable)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Len(t, f.requests(isWrite), 3)
 
 		f.setScript(nil)
-		require.NoError(t, c.put(testCtx(t), "b"))
+		require.NoError(t, put(testCtx(t), c, "b"))
 		sent := f.requests(isWrite)
 		last := sent[len(sent)-1].request.GetWrite()
 		require.EqualValues(t, 2, last.GetSequence())
@@ -103,7 +103,7 @@ func TestWriteIsNotAppliedIfAllAttemptsWereRefused(t *testing.T) {
 	})
 }
 
-func (c *Client) put(ctx context.Context, key string) error {
+func put(ctx context.Context, c *Client, key string) error {
 	return errOf(c.Put(ctx, key, []byte("v")))
 }
 
@@ -119,7 +119,7 @@ func TestG4LostAttemptMakesOutcomeUnknown(t *testing.T) {
 			return refuse(kvoncev1.Code_BUSY)
 		}))
 		c := f.open()
-		u := requireUnknown(t, put(c, "a"))
+		u := requireUnknown(t, putting(c, "a"))
 		f.setScript(nil)
 		_, err := u.Wait(testCtx(t))
 		require.NoError(t, err, "the first attempt was applied")
@@ -134,13 +134,13 @@ func TestCancelMakesTheOutcomeFinal(t *testing.T) {
 			f := newFakeCluster(t, 1)
 			f.setScript(writes(always(ignore)))
 			c := f.open()
-			u := requireUnknown(t, put(c, "a"))
+			u := requireUnknown(t, putting(c, "a"))
 			r, err := u.Cancel(testCtx(t))
 			require.ErrorIs(t, err, ErrCancelled)
 			require.Equal(t, NotApplied, OutcomeOf(err))
 			require.Empty(t, r.Ops)
 			late := f.requests(isWrite)[0]
-			response := f.registry.apply(late.client, c.driver.engine.id.secret, late.request)
+			response := f.registry.apply(late.client, driverOf(c).State().Secret, late.request)
 			require.Equal(t, kvoncev1.Code_CANCELLED, response.GetCode())
 			require.Nil(t, f.registry.view().keys["a"])
 			_, err = u.Wait(testCtx(t))
@@ -172,7 +172,7 @@ func TestCancelMakesTheOutcomeFinal(t *testing.T) {
 				}
 				return serve
 			})
-			u := requireUnknown(t, put(f.open(), "a"))
+			u := requireUnknown(t, putting(f.open(), "a"))
 			_, err := u.Cancel(within(t, time.Nanosecond))
 			require.Equal(t, Unknown, OutcomeOf(err))
 			_, err = u.Wait(testCtx(t))
@@ -215,10 +215,10 @@ func TestFullWindowBlocksNewWrites(t *testing.T) {
 		f.registry.window = 3
 		f.setScript(ignoreFirst)
 		c := f.open()
-		u := requireUnknown(t, put(c, "a"))
-		require.NoError(t, c.put(testCtx(t), "b"))
-		require.NoError(t, c.put(testCtx(t), "c"))
-		err := c.put(within(t, 30*time.Millisecond), "d")
+		u := requireUnknown(t, putting(c, "a"))
+		require.NoError(t, put(testCtx(t), c, "b"))
+		require.NoError(t, put(testCtx(t), c, "c"))
+		err := put(within(t, 30*time.Millisecond), c, "d")
 		require.Equal(t, NotApplied, OutcomeOf(err))
 		var e *Error
 		require.ErrorAs(t, err, &e)
@@ -228,7 +228,7 @@ func TestFullWindowBlocksNewWrites(t *testing.T) {
 		require.NoError(t, err, "reads do not use the window")
 
 		waiting := make(chan error, 1)
-		go func() { waiting <- c.put(testCtx(t), "e") }()
+		go func() { waiting <- put(testCtx(t), c, "e") }()
 		_, err = u.Cancel(testCtx(t))
 		require.ErrorIs(t, err, ErrCancelled)
 		require.NoError(t, <-waiting, "the window has capacity again")
@@ -241,33 +241,33 @@ func TestMaxUnresolvedBlocksNewWrites(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		f.setScript(ignoreFirst)
 		c := f.open(WithMaxUnresolved(1))
-		u := requireUnknown(t, put(c, "a"))
-		require.Equal(t, NotApplied, OutcomeOf(c.put(within(t, 30*time.Millisecond), "b")))
+		u := requireUnknown(t, putting(c, "a"))
+		require.Equal(t, NotApplied, OutcomeOf(put(within(t, 30*time.Millisecond), c, "b")))
 		_, err := u.Cancel(testCtx(t))
 		require.ErrorIs(t, err, ErrCancelled)
-		require.NoError(t, c.put(testCtx(t), "b"))
+		require.NoError(t, put(testCtx(t), c, "b"))
 	})
 }
 
 // While the first request is unresolved, the cluster stores all later responses. The client
-// acknowledges them once their total size reaches ackThresholdBytes, so a quota above that
+// acknowledges them once their total size reaches AckThresholdBytes, so a quota above that
 // threshold is never exhausted.
 func TestAcknowledgedResponsesFreeTheQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.registry.responseQuota, f.registry.responsePadding = 2*ackThresholdBytes, ackThresholdBytes/4
+		f.registry.responseQuota, f.registry.responsePadding = 2*AckThresholdBytes, AckThresholdBytes/4
 		f.setScript(ignoreFirst)
 		c := f.open()
-		u := requireUnknown(t, put(c, "a"))
+		u := requireUnknown(t, putting(c, "a"))
 		for range 24 { // the quota fits 8 unacknowledged responses
-			require.NoError(t, c.put(within(t, 100*time.Millisecond), "b"))
+			require.NoError(t, put(within(t, 100*time.Millisecond), c, "b"))
 		}
 		_, err := u.Cancel(testCtx(t))
 		require.ErrorIs(t, err, ErrCancelled)
 	})
 }
 
-// If the quota is smaller than ackThresholdBytes, later responses can exhaust it. The quota is
+// If the quota is smaller than AckThresholdBytes, later responses can exhaust it. The quota is
 // freed when the first request is resolved.
 func TestResolvingTheFirstRequestFreesTheQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -275,14 +275,14 @@ func TestResolvingTheFirstRequestFreesTheQuota(t *testing.T) {
 		f.registry.responseQuota, f.registry.responsePadding = 2000, 2000
 		f.setScript(ignoreFirst)
 		c := f.open()
-		u := requireUnknown(t, put(c, "a"))
-		require.NoError(t, c.put(testCtx(t), "b"))
-		err := c.put(within(t, 100*time.Millisecond), "b")
+		u := requireUnknown(t, putting(c, "a"))
+		require.NoError(t, put(testCtx(t), c, "b"))
+		err := put(within(t, 100*time.Millisecond), c, "b")
 		require.ErrorIs(t, err, ErrAnswersFull)
 		require.Equal(t, NotApplied, OutcomeOf(err))
 		_, err = u.Cancel(testCtx(t))
 		require.ErrorIs(t, err, ErrCancelled)
-		require.NoError(t, c.put(testCtx(t), "b"))
+		require.NoError(t, put(testCtx(t), c, "b"))
 	})
 }
 
@@ -305,7 +305,7 @@ func TestCallerMayReuseBuffers(t *testing.T) {
 			copy(buffer, "other")
 			f.setScript(nil)
 			f.restart()
-			require.NoError(t, c.put(testCtx(t), "later"))
+			require.NoError(t, put(testCtx(t), c, "later"))
 			require.Eventually(t, func() bool { return f.registry.view().keys["k"] != nil }, testTimeout, time.Millisecond)
 			require.Equal(t, "first", string(f.registry.view().keys["k"]))
 		})

@@ -41,10 +41,9 @@ func TestLocksAreRenewedBeforeTheirWatchesRestart(t *testing.T) {
 		streams.Store(0)
 		link.cut()
 		time.Sleep(2 * time.Second)
-		lifetime := locks[0].entry.lifetime
-		before := lifetime.ValidUntil()
+		before := locks[0].ValidUntil()
 		link.heal()
-		require.Eventually(t, func() bool { return lifetime.ValidUntil().After(before) }, time.Minute, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return locks[0].ValidUntil().After(before) }, time.Minute, 10*time.Millisecond)
 		require.Zero(t, streams.Load())
 
 		require.Eventually(t, allWatched, time.Minute, time.Second)
@@ -62,7 +61,7 @@ func TestWatchOfALockDoesNotDialMoreNodesBecauseOneIsBusy(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
 		ports := &busyPorts{delay: func(n int64) time.Duration { return time.Duration(min(n-1, 1)) * slowHandshake(n) },
 			dial: func(ctx context.Context, _ string) (net.Conn, error) { return f.listener.Load().DialContext(ctx) }}
-		c, err := Open(t.Context(), WithPinnedEndpoints("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"), ports.option())
+		c, err := Open(t.Context(), WithPinnedEndpoints("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"), WithDialOptions(ports.dialer()))
 		require.NoError(t, err)
 		defer func() { require.NoError(t, c.Close(t.Context())) }()
 		lock := f.mustLock(c)

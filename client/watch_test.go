@@ -177,12 +177,12 @@ func TestWatchFailsOnAnUnrelatedCluster(t *testing.T) {
 		c := f.open()
 		w := watchInBackground(t.Context(), t, c)
 		f.next("n1").start(9).end(errDisconnect)
-		for range 2 * maxFatalRounds { // The watch keeps trying, because an unreachable node may come back.
+		for range 2 * MaxFatalRounds { // The watch keeps trying, because an unreachable node may come back.
 			f.any().otherCluster(nil)
 			f.any().otherCluster(nil)
 			f.any().end(errDisconnect)
 		}
-		for range 3 * maxFatalRounds {
+		for range 3 * MaxFatalRounds {
 			f.any().otherCluster(nil)
 		}
 		w.fails(ErrWrongCluster)
@@ -267,10 +267,8 @@ func TestWatchesShareConnections(t *testing.T) {
 		}
 		require.EqualValues(t, 2, f.dials.Load())
 		cancel()
-		time.Sleep(watchLinger + time.Second)
-		c.driver.watches.conns.mu.Lock()
-		defer c.driver.watches.conns.mu.Unlock()
-		require.Empty(t, c.driver.watches.conns.conns)
+		time.Sleep(WatchLinger + time.Second)
+		require.Zero(t, driverOf(c).WatchConnections())
 	})
 }
 
@@ -311,8 +309,7 @@ func TestCancelledWatchDoesNotCountAgainstItsNode(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		// A cancellation can reach the stream before it reaches the context of the attempt.
-		_, err := c.driver.openWatch(ctx, t.Context(), watchAddress("n1"), &kvoncev1.WatchRequest{})
-		require.Error(t, err)
+		require.Error(t, driverOf(c).OpenWatch(ctx, t.Context(), watchAddress("n1")))
 		watchInBackground(t.Context(), t, c)
 		f.next("n1")
 	})

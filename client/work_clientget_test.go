@@ -33,7 +33,7 @@ func TestClientGetInAHandlerLosesNoUpdate(t *testing.T) {
 				reader := f.Client
 				if readsThroughAnother { // Without a lease, the consumer's client has not connected yet.
 					reader = f.connect()
-					defer reader.driver.Stop()
+					defer driverOf(reader).Stop()
 				}
 				c := f.Consumer("c", append(options, WithMaxAttempts(1))...)
 				h := afterClientGet(reader, "k", func(_ context.Context, w *Work, value []byte) {

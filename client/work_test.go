@@ -125,7 +125,7 @@ func TestWorkGetCountsTheHandlersOwnDeadlineAsAFailure(t *testing.T) {
 				_, err := w.Get(within(t, timeout), "k")
 				return nil, err
 			})
-			assert.ErrorIs(t, d.err, ErrAttemptsExhausted, name)
+			assert.ErrorIs(t, d.Err, ErrAttemptsExhausted, name)
 		}
 	})
 }
@@ -171,7 +171,7 @@ func TestWorkGetWarnsOnceIfALostRaceWouldBeUncertain(t *testing.T) {
 
 func TestHandlerMayModifyTheBody(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		task := f.Consumer("c", WithLease(shortLease)).forRun().newTask(Message{Key: "k", Body: []byte("a")})
+		task := newRunTask(forRun(f.Consumer("c", WithLease(shortLease))), Message{Key: "k", Body: []byte("a")}, nil)
 		var seen []string
 		d := f.finish(task, func(_ context.Context, w *Work) ([]byte, error) {
 			seen = append(seen, string(w.Message.Body))
@@ -180,7 +180,7 @@ func TestHandlerMayModifyTheBody(t *testing.T) {
 			}
 			return nil, nil
 		})
-		require.NoError(t, d.err)
+		require.NoError(t, d.Err)
 		require.Equal(t, []string{"a", "a"}, seen)
 	})
 }

@@ -110,7 +110,7 @@ func TestNodesShareTheHandshakesOfAFleetThatStarts(t *testing.T) {
 func TestClientThatStaysWithAFollowerSurvivesAFailover(t *testing.T) {
 	withNetwork(t, func(t *testing.T, cluster *memcluster.Cluster, n *clientNetwork) {
 		leader := cluster.Leader()
-		ports := &busyPorts{dial: n.dial, delay: func(int64) time.Duration { return CrowdedHandshake }}
+		ports := &busyPorts{dial: n.dial, delay: func(int64) time.Duration { return time.Second }}
 		c := n.open(WithEndpoints(routeAll(cluster, n)...), WithDialOptions(ports.dialer()))
 		_, err := c.Increment(testCtx(t), "n", 1)
 		require.NoError(t, err)

@@ -159,14 +159,6 @@ func TestExpiredClientResendsOnlyWritesThatDidNotRun(t *testing.T) {
 	})
 }
 
-// restart restarts all nodes, which breaks every stream.
-func (f *fakeCluster) restart() {
-	for _, n := range f.nodes {
-		n.stop()
-		n.start()
-	}
-}
-
 // After the client expires, a write whose caller has stopped waiting gets its final outcome. It is
 // not resent under a new registration.
 func TestG10AbandonedWritesAreNotResentAfterExpiry(t *testing.T) {

@@ -45,7 +45,7 @@ type callFlow struct {
 	notApplied, unknown int
 }
 
-func newLoadModel(clients int, options ...Option) *loadModel {
+func newLoadModel(clients int, options ...func(*config)) *loadModel {
 	m := &loadModel{capacity: modelCapacity, now: time.Unix(1, 0), timers: map[time.Time][]func(){},
 		random: rand.New(rand.NewPCG(1, 2))}
 	m.setRoundTrip(modelTick)
@@ -227,7 +227,7 @@ func requireSentInOrder(t *testing.T, calls []*call) {
 }
 
 func TestOverloadKeepsTheOrderOfOrderedAndLockClients(t *testing.T) {
-	for _, option := range []Option{WithOrdered(), func(c *config) { c.forLocks = true }} {
+	for _, option := range []func(*config){func(c *config) { c.Ordered = true }, func(c *config) { c.forLocks = true }} {
 		m := newLoadModel(1, option)
 		m.overload()
 		expiredUnsent := func(c *call) bool { return c.seq == 0 && c.finished }

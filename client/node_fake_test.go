@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"log/slog"
 	"net"
 	"slices"
 	"sync"
@@ -10,20 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
-	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/kvonce/kvonce/internal/testkit/parallel"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-func TestMain(m *testing.M) {
-	parallel.SetDefault(10)
-	goleak.VerifyTestMain(m)
-}
 
 // action describes how a fake node handles a request.
 type action struct {
@@ -54,8 +45,8 @@ func refuse(code kvoncev1.Code) action { return action{response: refusal(code)} 
 // script chooses a fake node's action for each request.
 type script func(n *fakeNode, r *kvoncev1.Request) action
 
-// fakeCluster is a set of fake nodes that share one fake registry.
-type fakeCluster struct {
+// Cluster is a set of fake nodes that share one fake registry.
+type Cluster struct {
 	t        testing.TB
 	registry *fakeRegistry
 	nodes    []*fakeNode
@@ -81,7 +72,7 @@ type fakeNode struct {
 	copied atomic.Bool
 	kvoncev1.UnimplementedKVServer
 	kvoncev1.UnimplementedClusterServer
-	cluster  *fakeCluster
+	cluster  *Cluster
 	id, addr string
 	// options apply when the node starts.
 	options []grpc.ServerOption
@@ -95,8 +86,8 @@ type fakeNode struct {
 	wrong bool
 }
 
-func newFakeCluster(t testing.TB, nodes int) *fakeCluster {
-	f := &fakeCluster{t: t, registry: newFakeRegistry(), leader: "n1"}
+func NewCluster(t testing.TB, nodes int) *Cluster {
+	f := &Cluster{t: t, registry: newFakeRegistry(), leader: "n1"}
 	for i := range nodes {
 		n := &fakeNode{cluster: f, id: "n" + string(rune('1'+i)), addr: "127.0.0.1:410" + string(rune('1'+i))}
 		n.options = []grpc.ServerOption{
@@ -108,7 +99,7 @@ func newFakeCluster(t testing.TB, nodes int) *fakeCluster {
 	return f
 }
 
-func (f *fakeCluster) stop() {
+func (f *Cluster) stop() {
 	for _, n := range f.nodes {
 		n.stop()
 	}
@@ -135,7 +126,7 @@ func (n *fakeNode) stop() {
 	}
 }
 
-func (f *fakeCluster) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (f *Cluster) dial(ctx context.Context, addr string) (net.Conn, error) {
 	for _, n := range f.nodes {
 		if n.addr != addr {
 			continue
@@ -150,33 +141,15 @@ func (f *fakeCluster) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, &net.OpError{Op: "dial", Net: "tcp", Err: net.ErrClosed}
 }
 
-func (f *fakeCluster) endpoints() (addrs []string) {
+func (f *Cluster) endpoints() (addrs []string) {
 	for _, n := range f.nodes {
 		addrs = append(addrs, n.addr)
 	}
 	return addrs
 }
 
-// open opens a client that is closed when the test ends.
-func (f *fakeCluster) open(options ...Option) *Client {
-	f.t.Helper()
-	options = append([]Option{
-		WithEndpoints(f.endpoints()...),
-		WithDialOptions(grpc.WithContextDialer(f.dial)),
-		WithLogger(slog.New(slog.DiscardHandler)),
-	}, options...)
-	c, err := Open(f.t.Context(), options...)
-	require.NoError(f.t, err)
-	f.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
-		defer cancel()
-		_ = c.Close(ctx) // some tests have already closed the client
-	})
-	return c
-}
-
 // setScript sets how the nodes handle requests. A nil script restores the default behavior.
-func (f *fakeCluster) setScript(s script) {
+func (f *Cluster) setScript(s script) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.script = s
@@ -191,13 +164,13 @@ func ignoreFirst(_ *fakeNode, r *kvoncev1.Request) action {
 	return serve
 }
 
-func (f *fakeCluster) setLeader(id string) {
+func (f *Cluster) setLeader(id string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.leader = id
 }
 
-func (f *fakeCluster) leaderHint() *kvoncev1.Leader {
+func (f *Cluster) leaderHint() *kvoncev1.Leader {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, n := range f.nodes {
@@ -209,7 +182,7 @@ func (f *fakeCluster) leaderHint() *kvoncev1.Leader {
 }
 
 // requests returns the matching requests that the nodes have received.
-func (f *fakeCluster) requests(match func(*kvoncev1.Request) bool) (found []seenRequest) {
+func (f *Cluster) requests(match func(*kvoncev1.Request) bool) (found []seenRequest) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, s := range f.seen {
@@ -222,7 +195,7 @@ func (f *fakeCluster) requests(match func(*kvoncev1.Request) bool) (found []seen
 
 func isWrite(r *kvoncev1.Request) bool { return r.GetWrite() != nil }
 
-func (f *fakeCluster) decide(n *fakeNode, client uint64, r *kvoncev1.Request) action {
+func (f *Cluster) decide(n *fakeNode, client uint64, r *kvoncev1.Request) action {
 	f.mu.Lock()
 	f.seen = append(f.seen, seenRequest{n.id, client, r})
 	s, leader := f.script, f.leader
@@ -236,7 +209,7 @@ func (f *fakeCluster) decide(n *fakeNode, client uint64, r *kvoncev1.Request) ac
 	return serve
 }
 
-func (f *fakeCluster) notLeader() action {
+func (f *Cluster) notLeader() action {
 	a := refuse(kvoncev1.Code_NOT_LEADER)
 	a.response.Leader = f.leaderHint()
 	return a
@@ -376,4 +349,12 @@ func (n *fakeNode) ListClients(context.Context, *kvoncev1.ListClientsRequest) (*
 func (n *fakeNode) TransferLeader(_ context.Context, r *kvoncev1.TransferLeaderRequest) (*kvoncev1.TransferLeaderResponse, error) {
 	n.cluster.setLeader(r.GetNodeId())
 	return &kvoncev1.TransferLeaderResponse{Leader: n.cluster.leaderHint()}, nil
+}
+
+// restart restarts all nodes, which breaks every stream.
+func (f *Cluster) restart() {
+	for _, n := range f.nodes {
+		n.stop()
+		n.start()
+	}
 }

@@ -75,7 +75,7 @@ func refusal(code kvoncev1.Code) *kvoncev1.Response {
 func (g *fakeRegistry) apply(id uint64, secret []byte, r *kvoncev1.Request) *kvoncev1.Response {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	out := g.decide(id, string(verifierOf(secret)), r)
+	out := g.decide(id, string(hashOf(secret)), r)
 	out.Tag = r.GetTag()
 	return out
 }
@@ -160,7 +160,7 @@ func (g *fakeRegistry) request(id uint64, verifier string, seq uint64, p *kvonce
 		out := refusal(kvoncev1.Code_OUT_OF_ORDER)
 		out.ExpectedSequence = c.next()
 		return out
-	case seq != c.first && c.bytes()+responseOverhead > g.responseQuota:
+	case seq != c.first && c.bytes()+storedOverhead > g.responseQuota:
 		return refusal(kvoncev1.Code_ANSWERS_FULL)
 	}
 	g.ran[fakeRequest{id, seq}]++
@@ -212,7 +212,7 @@ func (c *fakeClient) next() uint64 {
 
 func (c *fakeClient) bytes() (n int) {
 	for _, a := range c.responses {
-		n += responseOverhead
+		n += storedOverhead
 		if !a.acked {
 			n += proto.Size(a.response)
 		}
@@ -424,4 +424,12 @@ func (g *fakeRegistry) setIncarnation(incarnation []byte) (previous []byte) {
 	defer g.mu.Unlock()
 	previous, g.incarnation = g.incarnation, incarnation
 	return previous
+}
+
+// storedOverhead is what a cluster counts for each stored response, in addition to its size.
+const storedOverhead = 128
+
+func hashOf(secret []byte) []byte {
+	sum := sha256.Sum256(secret)
+	return sum[:]
 }

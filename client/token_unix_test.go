@@ -15,7 +15,7 @@ func requireToken(t *testing.T, want string, option Option) {
 	t.Helper()
 	var c config
 	option(&c)
-	require.NoError(t, c.checkToken())
+	require.NoError(t, err1(c.Token()), "Open reads the token first")
 	token, err := c.Token()
 	require.NoError(t, err)
 	require.Equal(t, want, token)

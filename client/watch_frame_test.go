@@ -29,8 +29,7 @@ func TestWatchFrameDecodesLikeTheGeneratedCode(t *testing.T) {
 	require.Error(t, f.decode(data[:len(data)-1]))
 	require.NoError(t, f.decode(data))
 	clear(data)
-	require.Equal(t, []Event{{EventPut, convert.KeyValue(kv)}, {Type: EventDelete}, {Type: EventExpire}},
-		watchBatchOf(eventBatch{Events: f.events}).Events)
+	require.Equal(t, []event{{1, convert.KeyValue(kv)}, {Type: 2}, {Type: 3}}, f.events)
 	require.Equal(t, []any{"n1", "id", uint64(300), true, "m"},
 		[]any{f.welcome.NodeId, f.incarnation, f.revision, f.partial, f.failure.Message})
 

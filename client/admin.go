@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/internal/sys/typed"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -27,14 +28,14 @@ func (c *Client) MemberStatus(ctx context.Context, endpoint, id string) (*kvonce
 // ListClients returns up to limit registered clients with IDs above afterID, in ID order, from one
 // node's local state. A limit of 0 returns a full page.
 func (c *Client) ListClients(ctx context.Context, afterID, limit uint64) (*kvoncev1.ListClientsResponse, error) {
-	return queryAny(ctx, c.driver, "list clients", func(ctx context.Context, n kvoncev1.ClusterClient) (*kvoncev1.ListClientsResponse, error) {
+	return engine.Query(ctx, c.driver, "list clients", func(ctx context.Context, n kvoncev1.ClusterClient) (*kvoncev1.ListClientsResponse, error) {
 		return n.ListClients(ctx, &kvoncev1.ListClientsRequest{AfterId: afterID, Limit: limit})
 	})
 }
 
 // Settings returns the replicated settings from one node's local state.
 func (c *Client) Settings(ctx context.Context) ([]*kvoncev1.SettingInfo, error) {
-	r, err := queryAny(ctx, c.driver, "settings", func(ctx context.Context, n kvoncev1.ClusterClient) (*kvoncev1.GetSettingsResponse, error) {
+	r, err := engine.Query(ctx, c.driver, "settings", func(ctx context.Context, n kvoncev1.ClusterClient) (*kvoncev1.GetSettingsResponse, error) {
 		return n.GetSettings(ctx, &kvoncev1.GetSettingsRequest{})
 	})
 	return r.GetSettings(), err

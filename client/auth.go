@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/internal/state/access"
 	"github.com/kvonce/kvonce/internal/sys/typed"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -14,7 +15,7 @@ import (
 
 // WithToken authenticates with a bearer token. It requires [WithTLS], except on loopback addresses.
 func WithToken(token string) Option {
-	return func(c *config) { c.Token = func() (string, error) { return token, nil } }
+	return func(c *engine.Config) { c.Token = func() (string, error) { return token, nil } }
 }
 
 // WithTokenFile is like [WithToken], but reads the token from a file. The file is read for each
@@ -28,7 +29,7 @@ func WithTokenFile(path string) Option {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		read = sync.OnceValues(read)
 	}
-	return func(c *config) { c.Token = read }
+	return func(c *engine.Config) { c.Token = read }
 }
 
 // NewToken generates a random token and its hash. The cluster stores only the hash.
@@ -39,7 +40,7 @@ func NewToken() (token string, hash []byte) {
 
 // ChangeAccess atomically changes users, roles and tokens. It requires the administer permission.
 func (c Commands) ChangeAccess(ctx context.Context, changes ...*kvoncev1.AccessChange) (Meta, error) {
-	r, err := c.submit(ctx, command{Op: "change access", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_ChangeAccess{
+	r, err := c.submit(ctx, engine.Command{Op: "change access", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_ChangeAccess{
 		ChangeAccess: &kvoncev1.ChangeAccess{Changes: changes}}}})
 	return r.Meta, err
 }

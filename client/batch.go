@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -63,9 +64,9 @@ func (c *Consumer) ProcessBatch(ctx context.Context, items []BatchItem) []BatchR
 type batch struct {
 	consumer  *Consumer
 	start     time.Time
-	unsettled map[string]bool // the entities with a message that needs a retry
-	lost      *lostRequest    // a request that may have applied the pending messages, or nil
-	attaching sync.WaitGroup  // the calls that add payloads to new dead letters
+	unsettled map[string]bool     // the entities with a message that needs a retry
+	lost      *engine.LostRequest // a request that may have applied the pending messages, or nil
+	attaching sync.WaitGroup      // the calls that add payloads to new dead letters
 }
 
 type batchEntry struct {

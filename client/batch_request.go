@@ -4,12 +4,13 @@ import (
 	"context"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // maxBatchBytes keeps a batch to the size of a frame. Larger batches would save little more.
-const maxBatchBytes = frameBytes
+const maxBatchBytes = engine.FrameBytes
 
 // batchSize measures a batch while it is filled.
 type batchSize struct{ messages, bytes int }
@@ -24,14 +25,14 @@ func (s *batchSize) add(consumer string, m *kvoncev1.BatchMessage) bool {
 	return true
 }
 
-func (c *Consumer) newBatch(op string, messages []*kvoncev1.BatchMessage) command {
+func (c *Consumer) newBatch(op string, messages []*kvoncev1.BatchMessage) engine.Command {
 	return c.commandOf(op+" batch", &kvoncev1.Command{Kind: &kvoncev1.Command_ProcessBatch{
 		ProcessBatch: &kvoncev1.ProcessBatch{Consumer: []byte(c.name), Messages: messages}}})
 }
 
 // submitSingly sends a message outside of a batch. The lost request may be nil.
 func (c *Consumer) submitSingly(
-	ctx context.Context, op string, m *kvoncev1.BatchMessage, lost *lostRequest,
+	ctx context.Context, op string, m *kvoncev1.BatchMessage, lost *engine.LostRequest,
 ) (inboxResponse, *Error) {
 	return c.submit(ctx, c.newCommand(op, m.GetMessageKey(), m.Call(nil)), lost)
 }

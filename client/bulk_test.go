@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/fake"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -27,23 +28,23 @@ type bulkCluster struct {
 func newBulkCluster(t *testing.T, letters ...*kvoncev1.DeadLetter) *bulkCluster {
 	b := &bulkCluster{fakeCluster: newFakeCluster(t, 1)}
 	b.page = func(string) ([]*kvoncev1.DeadLetter, uint64, bool) { return letters, 1000, false }
-	b.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
+	b.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action {
 		out := &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED}
 		if list := r.GetRead().GetInbox().GetDeadLetters(); list != nil {
 			page, now, more := b.page(string(list.GetAfterMessageKey()))
 			view := &kvoncev1.InboxView{DeadLetters: page, Filtered: true}
 			out.ClusterTimeMs, out.Result = now, &kvoncev1.Response_Read{Read: &kvoncev1.ReadResult{Inbox: view, More: more}}
-			return action{response: out}
+			return fake.Action{Response: out}
 		}
 		call := r.GetWrite().GetCommand().GetInbox()
 		if call == nil {
-			return serve
+			return fake.Serve
 		}
 		out.Index, out.Result = 1, &kvoncev1.Response_Command{Command: &kvoncev1.CommandResult{Succeeded: true}}
 		if out.Code = cmp.Or(b.codes[string(call.GetMessageKey())], out.Code); out.Code != kvoncev1.Code_OK {
 			out.Outcome = kvoncev1.Outcome_NOT_APPLIED
 		}
-		return action{response: out, until: b.hold}
+		return fake.Action{Response: out, Until: b.hold}
 	})
 	return b
 }
@@ -51,8 +52,8 @@ func newBulkCluster(t *testing.T, letters ...*kvoncev1.DeadLetter) *bulkCluster 
 // verdicts returns the version that each key's verdict required.
 func (b *bulkCluster) verdicts() map[string]string {
 	versions := map[string]string{}
-	for _, seen := range b.requests(isWrite) {
-		call := seen.request.GetWrite().GetCommand().GetInbox()
+	for _, seen := range b.Requests(fake.IsWrite) {
+		call := seen.Request.GetWrite().GetCommand().GetInbox()
 		versions[string(call.GetMessageKey())] = call.GetIfVersion().GetVersion()
 	}
 	return versions

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"sync/atomic"
+
+	"github.com/kvonce/kvonce/client/internal/engine"
 )
 
 // Client is a client of a kvonce cluster. It is safe for concurrent use and should be shared: all
@@ -26,8 +28,8 @@ type Client struct {
 	Commands // Put, Increment, Delete, Txn and the other exactly-once writes
 
 	// driver owns the protocol state and the connections. config is its configuration.
-	driver *driver
-	config *config
+	driver *engine.Driver
+	config *engine.Config
 
 	closing  atomic.Bool
 	closed   chan struct{}
@@ -48,14 +50,14 @@ type Client struct {
 // [WithEagerRegistration] it does, and it also fails if the registration fails. The context applies
 // only to Open, not to the client.
 func Open(ctx context.Context, options ...Option) (*Client, error) {
-	driver, err := openDriver(ctx, configOf(options))
+	driver, err := engine.Open(ctx, configOf(options))
 	if err != nil {
 		return nil, err
 	}
 	return newClient(driver), nil
 }
 
-func newClient(driver *driver) *Client {
+func newClient(driver *engine.Driver) *Client {
 	c := &Client{driver: driver, config: driver.Config(), closed: make(chan struct{})}
 	c.Commands = Commands{submit: c.write}
 	return c
@@ -76,7 +78,7 @@ func (c *Client) Unregistered() *Unregistered {
 type Unregistered struct{ Commands }
 
 // write runs a command exactly once, under the client's registration.
-func (c *Client) write(ctx context.Context, cmd command) (Result, error) {
+func (c *Client) write(ctx context.Context, cmd engine.Command) (Result, error) {
 	result, err := c.driver.NewWrite(cmd).Run(ctx)
 	if c.bypassesFullRegistry(cmd, err) {
 		return c.writeUnregistered(ctx, cmd)
@@ -84,7 +86,7 @@ func (c *Client) write(ctx context.Context, cmd command) (Result, error) {
 	return result, publicError(err)
 }
 
-func (c *Client) writeUnregistered(ctx context.Context, cmd command) (Result, error) {
+func (c *Client) writeUnregistered(ctx context.Context, cmd engine.Command) (Result, error) {
 	reply, err := c.driver.WriteUnregistered(ctx, cmd)
 	return cmd.Result(reply, err)
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
@@ -193,21 +194,21 @@ func (c *Consumer) attach(ctx context.Context, m *Message, limit int) {
 }
 
 // newCommand returns the command for one message's call.
-func (c *Consumer) newCommand(op string, key []byte, k *kvoncev1.InboxCall) command {
+func (c *Consumer) newCommand(op string, key []byte, k *kvoncev1.InboxCall) engine.Command {
 	k.Consumer = []byte(c.name)
 	k.MessageKey = key
 	return c.commandOf(op, &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: k}})
 }
 
-func (c *Consumer) commandOf(op string, pb *kvoncev1.Command) command {
+func (c *Consumer) commandOf(op string, pb *kvoncev1.Command) engine.Command {
 	// The driver reads a begin call again, and a dial option may add an interceptor that reads any.
 	opaque := pb.GetInbox().GetBegin() == nil && len(c.client.config.DialOptions) == 0
-	return command{Op: op, Opaque: opaque, Proto: pb}
+	return engine.Command{Op: op, Opaque: opaque, Proto: pb}
 }
 
 // submit sends an inbox command, and waits until the cluster responds or ctx is done. The earlier
 // request, which may be nil, may already have done the command's work.
-func (c *Consumer) submit(ctx context.Context, cmd command, earlier *lostRequest) (inboxResponse, *Error) {
+func (c *Consumer) submit(ctx context.Context, cmd engine.Command, earlier *engine.LostRequest) (inboxResponse, *Error) {
 	r, err := c.client.driver.WriteKeyed(ctx, cmd, earlier)
 	return inboxResponse(r), err
 }

@@ -13,44 +13,43 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/fake"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-var payment = Message{Key: "order-9527/payment", Body: []byte("USD 100"), CorrelationID: "9527"}
-
 // afterLoss returns a script that applies the first write but loses its response. The script runs
 // the given callback before it serves the second write.
-func afterLoss(then func()) script {
+func afterLoss(then func()) fake.Script {
 	var n atomic.Int32
-	return writes(func() action {
+	return fake.Writes(func() fake.Action {
 		switch n.Add(1) {
 		case 1:
-			return applyAndDisconnect
+			return fake.ApplyAndDisconnect
 		case 2:
 			then()
 		}
-		return serve
+		return fake.Serve
 	})
 }
 
 // effects returns how many times a transaction was applied.
 func (f *fakeCluster) effects(t *Txn) int {
 	command := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &t.txn}}
-	return f.registry.view().effects[command.String()]
+	return f.Registry.View().Effects[command.String()]
 }
 
 // If an inbox call's response is permanently lost, the client resends the call as a new request.
 // The message takes effect once, and the call returns its stored result (G10).
 func TestG10InboxCallIsResentAfterItsResponseIsLost(t *testing.T) {
-	for name, loss := range map[string]func(*fakeRegistry){
-		"the client has expired":     (*fakeRegistry).expire,
-		"the client is unknown":      (*fakeRegistry).wipe,
-		"the response was discarded": func(g *fakeRegistry) { g.each(func(c *fakeClient) { c.responses[c.first].acked = true }) },
-		"the sequence is stale":      func(g *fakeRegistry) { g.each(func(c *fakeClient) { delete(c.responses, c.first); c.first++ }) },
+	for name, loss := range map[string]func(*fake.Registry){
+		"the client has expired":     (*fake.Registry).Expire,
+		"the client is unknown":      (*fake.Registry).Wipe,
+		"the response was discarded": func(g *fake.Registry) { g.EachClient(func(c *fake.Client) { c.Responses[c.First].Acked = true }) },
+		"the sequence is stale":      func(g *fake.Registry) { g.EachClient(func(c *fake.Client) { delete(c.Responses, c.First); c.First++ }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFakeCluster(t, 1)
-			f.setScript(afterLoss(func() { loss(f.registry) }))
+			f.SetScript(afterLoss(func() { loss(f.Registry) }))
 			c := f.open()
 			txn := c.Txn().Then(OpPut("debited", []byte("100")))
 			r, err := c.Consumer("payments").Process(testCtx(t), payment, txn, RecordResult([]byte("receipt 1")))
@@ -58,16 +57,8 @@ func TestG10InboxCallIsResentAfterItsResponseIsLost(t *testing.T) {
 			require.True(t, r.Duplicate)
 			require.Equal(t, "receipt 1", string(r.Result))
 			require.Equal(t, 1, f.effects(txn))
-			require.Len(t, f.requests(isWrite), 3)
+			require.Len(t, f.Requests(fake.IsWrite), 3)
 		})
-	}
-}
-
-func (g *fakeRegistry) each(do func(*fakeClient)) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, c := range g.clients {
-		do(c)
 	}
 }
 
@@ -75,12 +66,12 @@ func (g *fakeRegistry) each(do func(*fakeClient)) {
 // already processed.
 func TestG10InboxCallIsNotResentToAnotherCluster(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.setScript(afterLoss(func() {
-		f.registry.wipe()
-		f.registry.mu.Lock()
-		defer f.registry.mu.Unlock()
-		f.registry.incarnation = []byte("fedcba9876543210")
-		clear(f.registry.messages)
+	f.SetScript(afterLoss(func() {
+		f.Registry.Wipe()
+		f.Registry.Mu.Lock()
+		defer f.Registry.Mu.Unlock()
+		f.Registry.Incarnation = []byte("fedcba9876543210")
+		clear(f.Registry.Messages)
 	}))
 	c := f.open()
 	txn := c.Txn().Then(OpPut("debited", []byte("100")))
@@ -90,26 +81,9 @@ func TestG10InboxCallIsNotResentToAnotherCluster(t *testing.T) {
 	require.Equal(t, 1, f.effects(txn))
 }
 
-// If every response to an inbox call is lost, the call is resent MaxResends times and then fails
-// with outcome Unknown.
-func TestInboxCallHasUnknownOutcomeWhenAllResponsesAreLost(t *testing.T) {
-	f := newFakeCluster(t, 1)
-	f.setScript(writes(always(respondWith(kvoncev1.Code_ANSWER_GONE, kvoncev1.Outcome_APPLIED))))
-	_, err := f.open().Consumer("payments").Process(testCtx(t), payment, nil)
-	require.ErrorIs(t, err, ErrAnswerGone)
-	require.Equal(t, Unknown, OutcomeOf(err))
-	require.Len(t, f.requests(isWrite), MaxResends+1)
-}
-
-func granted(now, until uint64) action {
-	return action{response: &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, ClusterTimeMs: now,
-		Result: &kvoncev1.Response_Command{Command: &kvoncev1.CommandResult{Succeeded: true, Inbox: &kvoncev1.InboxResult{
-			Status: kvoncev1.InboxResult_GRANTED, Fence: 7, UntilMs: until}}}}}
-}
-
 func owners(f *fakeCluster) (list []string) {
-	for _, s := range f.requests(isWrite) {
-		list = append(list, string(s.request.GetWrite().GetCommand().GetInbox().GetBegin().GetOwner()))
+	for _, s := range f.Requests(fake.IsWrite) {
+		list = append(list, string(s.Request.GetWrite().GetCommand().GetInbox().GetBegin().GetOwner()))
 	}
 	return list
 }
@@ -119,7 +93,7 @@ func owners(f *fakeCluster) (list []string) {
 func TestBeginRetriesShareOneGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.setScript(muteWrites{}.script)
+		f.SetScript(fake.MuteWrites{}.Script)
 		c := f.open().Consumer("payments")
 		responses := make(chan inboxResponse, 1)
 		go func() {
@@ -129,17 +103,17 @@ func TestBeginRetriesShareOneGrant(t *testing.T) {
 			}
 			responses <- a
 		}()
-		require.Eventually(t, func() bool { return len(f.requests(isWrite)) == 1 }, testTimeout, time.Millisecond)
+		require.Eventually(t, func() bool { return len(f.Requests(fake.IsWrite)) == 1 }, testTimeout, time.Millisecond)
 		time.Sleep(time.Millisecond) // Otherwise the retry can have the same virtual time as the first attempt.
 		seen := time.Now()
-		f.registry.expire()
-		f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
-			if isWrite(r) && len(f.registry.view().clients) > 0 {
-				return granted(1000, 61_000)
+		f.Registry.Expire()
+		f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action {
+			if fake.IsWrite(r) && len(f.Registry.View().Clients) > 0 {
+				return fake.Granted(1000, 61_000)
 			}
-			return serve
+			return fake.Serve
 		})
-		f.restart()
+		f.Restart()
 		a := <-responses
 		require.True(t, a.Sent.Before(seen))
 		require.Equal(t, time.Minute, a.leaseRemaining())
@@ -157,11 +131,11 @@ func TestBeginRetriesShareOneGrant(t *testing.T) {
 func TestBeginReleasesAnExpiredGrantAndRetries(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	var n atomic.Int32
-	f.setScript(writes(func() action {
+	f.SetScript(fake.Writes(func() fake.Action {
 		if n.Add(1) == 1 {
-			return granted(61_000, 61_000)
+			return fake.Granted(61_000, 61_000)
 		}
-		return granted(61_000, 121_000)
+		return fake.Granted(61_000, 121_000)
 	}))
 	var log bytes.Buffer
 	g, done, err := f.open(WithLogger(slog.New(slog.NewTextHandler(&log, nil)))).Consumer("payments").Begin(testCtx(t), payment)
@@ -169,9 +143,9 @@ func TestBeginReleasesAnExpiredGrantAndRetries(t *testing.T) {
 	require.Nil(t, done)
 	require.NoError(t, g.Context().Err())
 	require.Contains(t, log.String(), "lease expired before the grant arrived")
-	sent := f.requests(isWrite)
+	sent := f.Requests(fake.IsWrite)
 	require.Len(t, sent, 3)
-	abandon := sent[1].request.GetWrite().GetCommand().GetInbox().GetAbandon()
+	abandon := sent[1].Request.GetWrite().GetCommand().GetInbox().GetAbandon()
 	require.EqualValues(t, 7, abandon.GetFence())
 	require.True(t, abandon.GetNotSent())
 	require.NotEqual(t, owners(f)[0], owners(f)[2])
@@ -182,14 +156,14 @@ func TestBeginReleasesAnExpiredGrantAndRetries(t *testing.T) {
 func TestBeginIsCancelledWhenCallerStopsWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.setScript(writes(always(ignore)))
+		f.SetScript(fake.Writes(fake.Always(fake.Ignore)))
 		k := f.open()
 		_, _, err := k.Consumer("payments", WithExternal(0)).Begin(within(t, 100*time.Millisecond), payment)
 		require.Equal(t, Unknown, OutcomeOf(err))
-		f.setScript(nil)
-		f.restart()
+		f.SetScript(nil)
+		f.Restart()
 		require.NoError(t, k.Close(testCtx(t)), "the Begin call must be resolved")
-		require.Empty(t, f.registry.view().effects)
+		require.Empty(t, f.Registry.View().Effects)
 	})
 }
 
@@ -210,48 +184,8 @@ func TestBeginThatWasNeverQueuedSendsNothing(t *testing.T) {
 
 				require.NoError(t, err1(c.Increment(testCtx(t), "n", 1)))
 				require.NoError(t, c.Close(testCtx(t)))
-				require.Empty(t, f.requests(func(r *kvoncev1.Request) bool { return r.GetCancel() != nil }))
+				require.Empty(t, f.Requests(func(r *kvoncev1.Request) bool { return r.GetCancel() != nil }))
 			})
-		})
-	}
-}
-
-// A grant that arrives after its caller stopped waiting is released, even while the client is
-// closing. The message then does not have to wait for the lease to expire or for an operator.
-func TestGrantIsReleasedIfItArrivesAfterCallerStopsWaiting(t *testing.T) {
-	for name, closes := range map[string]bool{"stays open": false, "closes": true} {
-		t.Run(name, func(t *testing.T) {
-			f, late := newFakeCluster(t, 1), make(chan struct{})
-			f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
-				if r.GetWrite().GetCommand().GetInbox().GetBegin() == nil && r.GetCancel() == nil {
-					return serve
-				}
-				a := granted(1000, 3_600_000)
-				a.until = late
-				return a
-			})
-			c := f.open(WithMaxUnresolved(1))
-			err := f.interruptAt(isWrite, func(ctx context.Context) error {
-				_, _, err := c.Consumer("payments", WithExternal(0)).Begin(ctx, payment)
-				return err
-			})
-			require.Equal(t, Unknown, OutcomeOf(err))
-			closed := make(chan error, 1)
-			if closes {
-				go func() { closed <- c.Close(testCtx(t)) }()
-				require.Eventually(t, func() bool { return driverOf(c).State().Closing }, testTimeout, time.Millisecond)
-			}
-			close(late)
-			isAbandon := func(r *kvoncev1.Request) bool { return r.GetWrite().GetCommand().GetInbox().GetAbandon() != nil }
-			require.Eventually(t, func() bool { return len(f.requests(isAbandon)) == 1 }, testTimeout, time.Millisecond)
-			abandon := f.requests(isAbandon)[0].request.GetWrite().GetCommand().GetInbox()
-			require.Equal(t, payment.Key, string(abandon.GetMessageKey()))
-			require.Equal(t, "payments", string(abandon.GetConsumer()))
-			require.EqualValues(t, 7, abandon.GetAbandon().GetFence())
-			require.True(t, abandon.GetAbandon().GetNotSent())
-			if closes {
-				require.NoError(t, <-closed)
-			}
 		})
 	}
 }
@@ -259,7 +193,7 @@ func TestGrantIsReleasedIfItArrivesAfterCallerStopsWaiting(t *testing.T) {
 func TestGrantContextIsCancelledWhenLeaseExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.setScript(writes(always(granted(1000, 1100))))
+		f.SetScript(fake.Writes(fake.Always(fake.Granted(1000, 1100))))
 		g, _, err := f.open().Consumer("payments").Begin(testCtx(t), payment)
 		require.NoError(t, err)
 		select {
@@ -275,14 +209,14 @@ func TestGrantContextIsCancelledWhenLeaseExpires(t *testing.T) {
 // The handler's context is cancelled when Handle returns, even if the grant could not be released.
 func TestGrantContextIsCancelledWhenHandleReturns(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
+	f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action {
 		switch k := r.GetWrite().GetCommand().GetInbox(); {
 		case k.GetBegin() != nil:
-			return granted(1000, 3_600_000)
+			return fake.Granted(1000, 3_600_000)
 		case k.GetAbandon() != nil:
-			return refuse(kvoncev1.Code_INVALID_ARGUMENT)
+			return fake.Refuse(kvoncev1.Code_INVALID_ARGUMENT)
 		}
-		return serve
+		return fake.Serve
 	})
 	var handlerCtx context.Context
 	_, err := f.open().Consumer("payments", WithLease(0)).Handle(context.Background(), payment, func(ctx context.Context, _ *Work) ([]byte, error) {
@@ -297,12 +231,12 @@ func TestGrantContextIsCancelledWhenHandleReturns(t *testing.T) {
 // message is blocked for a few seconds rather than for the duration of the cluster's default lease.
 func TestRecordingAFailureUsesAShortLease(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.setScript(writes(always(granted(1000, 6000))))
+	f.SetScript(fake.Writes(fake.Always(fake.Granted(1000, 6000))))
 	_, err := f.open().Consumer("payments").Handle(testCtx(t), payment, func(context.Context, *Work) ([]byte, error) {
 		return nil, errors.New("it broke")
 	})
 	require.ErrorContains(t, err, "it broke")
-	begin := f.requests(isWrite)[0].request.GetWrite().GetCommand().GetInbox().GetBegin()
+	begin := f.Requests(fake.IsWrite)[0].Request.GetWrite().GetCommand().GetInbox().GetBegin()
 	require.Equal(t, uint64(5000), begin.GetLeaseMs())
 }
 
@@ -331,9 +265,9 @@ func TestDecisionsAreLoggedAndObservedWithoutPayloads(t *testing.T) {
 // ones are dropped as stale. The client warns about sequence 0 only in that case.
 func TestStaleWithoutSequenceIsLogged(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	stale := granted(1000, 0)
-	stale.response.GetCommand().GetInbox().Status = kvoncev1.InboxResult_STALE
-	f.setScript(writes(always(stale)))
+	stale := fake.Granted(1000, 0)
+	stale.Response.GetCommand().GetInbox().Status = kvoncev1.InboxResult_STALE
+	f.SetScript(fake.Writes(fake.Always(stale)))
 	for sequence, warned := range map[uint64]bool{0: true, 7: false} {
 		var log bytes.Buffer
 		k := f.open(WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
@@ -349,25 +283,16 @@ func TestStaleWithoutSequenceIsLogged(t *testing.T) {
 func TestRefusedResendLeavesOutcomeUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		lose := afterLoss(f.registry.expire)
-		f.setScript(func(n *fakeNode, r *kvoncev1.Request) action {
-			if isWrite(r) && len(f.requests(isWrite)) > 2 {
-				return refuse(kvoncev1.Code_BUSY)
+		lose := afterLoss(f.Registry.Expire)
+		f.SetScript(func(n *fake.Node, r *kvoncev1.Request) fake.Action {
+			if fake.IsWrite(r) && len(f.Requests(fake.IsWrite)) > 2 {
+				return fake.Refuse(kvoncev1.Code_BUSY)
 			}
 			return lose(n, r)
 		})
 		_, err := f.open().Consumer("payments").Process(within(t, 200*time.Millisecond), payment, nil)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, Unknown, OutcomeOf(err))
-		require.Greater(t, len(f.requests(isWrite)), 2)
+		require.Greater(t, len(f.Requests(fake.IsWrite)), 2)
 	})
-}
-
-// A client that has stopped because its journal is outdated also rejects inbox calls.
-func TestStoppedClientRejectsInboxCalls(t *testing.T) {
-	k := newFakeCluster(t, 1).open()
-	driverOf(k).MarkOutdated()
-	_, err := k.Consumer("payments").Process(testCtx(t), payment, nil)
-	require.ErrorIs(t, err, ErrJournalOutdated)
-	require.Equal(t, NotApplied, OutcomeOf(err))
 }

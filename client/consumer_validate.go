@@ -6,11 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
+
+// preflightTimeout limits the check with which Run starts, because Run must also start in an outage.
+const preflightTimeout = 2 * time.Second
 
 // The client checks the inbox's fixed limits itself, because a node's INVALID_ARGUMENT does not
 // show whether the message, the consumer or the transaction is at fault.
@@ -40,7 +44,7 @@ func (c *Consumer) preflight(ctx context.Context) error {
 	if err := c.validate("run"); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, preflightTimeout)
 	defer cancel()
 	switch _, err := c.client.Inbox().Consumer(ctx, c.name); {
 	case hasCodeOf(err, ErrNotAllowed):

@@ -3,101 +3,87 @@ package client_test
 import (
 	"context"
 	"log"
-	"log/slog"
-	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/internal/server/service"
-	"github.com/kvonce/kvonce/internal/testkit/memcluster"
-	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/client/internal/examplenode"
+	"github.com/kvonce/kvonce/internal/testkit/testcache"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// exampleNode is a real node with in-memory storage. The examples do not use kvoncetest, because a
-// user's "go mod tidy" would then resolve the dependencies of the whole server.
+// The examples' results depend on a program that this package does not import.
+func TestExamplesRerunWhenTheServerChanges(t *testing.T) {
+	testcache.DependsOnBuild(t, ".", examplenode.Server)
+}
+
+// exampleNode is a real one-node cluster.
 type exampleNode struct {
-	*service.Service
-	cluster *memcluster.Cluster
 	address string
-	stop    func()
-	// intercept, if set, receives each write as a function that executes it.
-	intercept atomic.Pointer[func(execute func())]
+	// intercept, if set, is called before a write is sent, and reports whether to send it.
+	intercept atomic.Pointer[func() bool]
 }
 
-// startNode starts an empty one-node cluster on a free loopback port.
-func startNode() *exampleNode {
-	cluster := memcluster.New(exampleT{}, 1, func(m *memcluster.Node) {
-		const timeout = 10 * time.Millisecond // A single node cannot lose an election.
-		m.Tuning.HeartbeatTimeout, m.Tuning.ElectionTimeout, m.Tuning.LeaderLeaseTimeout = timeout, timeout, timeout
-	})
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		log.Fatal(err)
-	}
-	n := &exampleNode{Service: cluster.Leader().Service, cluster: cluster, address: listener.Addr().String()}
-	server := transport.NewServer(n, transport.ServerOptions{Logger: slog.New(slog.DiscardHandler)})
-	go func() { _ = server.Serve(listener) }()
-	n.stop = func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		defer cancel()
-		server.GracefulStop(ctx)
-		cluster.Close()
-	}
-	return n
-}
+func startNode() *exampleNode { return &exampleNode{address: examplenode.Start()} }
 
-// connect returns a context with a deadline, a client of a new cluster, and a function that stops both.
+// connect returns a context with a deadline, a client of a new cluster, and a function that ends both.
 func connect() (context.Context, *client.Client, func()) { return startNode().connect() }
 
 func (n *exampleNode) connect() (context.Context, *client.Client, func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	c, err := client.Open(ctx, client.WithPinnedEndpoints(n.address))
+	intercepted := client.WithDialOptions(grpc.WithStreamInterceptor(n.openStream))
+	c, err := client.Open(ctx, client.WithPinnedEndpoints(n.address), intercepted)
 	if err != nil {
 		log.Fatal(err)
 	}
 	return ctx, c, func() {
 		_ = c.Close(ctx) // The cluster is discarded.
 		cancel()
-		n.stop()
 	}
 }
 
 // delayWrites makes writes slow. The context that it returns is cancelled while one is in flight,
 // which a deadline could not ensure on a busy machine.
 func (n *exampleNode) delayWrites(ctx context.Context) context.Context {
-	return n.interruptWrites(ctx, func(execute func()) { time.AfterFunc(50*time.Millisecond, execute) })
-}
-
-// dropWrites is like delayWrites, but the writes are lost.
-func (n *exampleNode) dropWrites(ctx context.Context) context.Context {
-	return n.interruptWrites(ctx, func(func()) {})
-}
-
-func (n *exampleNode) interruptWrites(ctx context.Context, then func(execute func())) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
-	n.intercept.Store(new(func(execute func()) {
+	n.intercept.Store(new(func() bool {
 		cancel()
-		then(execute)
+		time.Sleep(50 * time.Millisecond)
+		return true
 	}))
 	return ctx
 }
 
-// Do implements transport.Backend.
-func (n *exampleNode) Do(caller transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
-	execute := func() { n.Service.Do(caller, r, reply) }
-	if intercept := n.intercept.Load(); intercept != nil && r.GetWrite() != nil {
-		(*intercept)(execute)
-		return
-	}
-	execute()
+// dropWrites is like delayWrites, but the writes are lost.
+func (n *exampleNode) dropWrites(ctx context.Context) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	n.intercept.Store(new(func() bool {
+		cancel()
+		return false
+	}))
+	return ctx
 }
 
-// exampleT has the methods of testing.TB that memcluster calls, because an example has no test.
-type exampleT struct{ testing.TB }
+func (n *exampleNode) openStream(ctx context.Context, d *grpc.StreamDesc, conn *grpc.ClientConn, method string,
+	open grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
+	stream, err := open(ctx, d, conn, method, options...)
+	return interceptedStream{stream, n}, err
+}
 
-func (exampleT) Helper()                           {}
-func (exampleT) Name() string                      { return "Example" }
-func (exampleT) Errorf(format string, args ...any) { log.Panicf(format, args...) }
+type interceptedStream struct {
+	grpc.ClientStream
+	node *exampleNode
+}
+
+func (s interceptedStream) SendMsg(m any) error {
+	frame, isFrame := m.(*kvoncev1.SessionRequest)
+	if intercept := s.node.intercept.Load(); isFrame && intercept != nil {
+		isDropped := func(r *kvoncev1.Request) bool { return r.GetWrite() != nil && !(*intercept)() }
+		frame.Requests = slices.DeleteFunc(frame.Requests, isDropped)
+	}
+	return s.ClientStream.SendMsg(m)
+}

@@ -16,7 +16,6 @@ import (
 // number.
 func ExampleClient_Labeled() {
 	node := startNode() // stands in for your cluster
-	defer node.stop()
 	dir, err := os.MkdirTemp("", "orders-")
 	if err != nil {
 		log.Fatal(err)
@@ -64,7 +63,6 @@ func transfer(ctx context.Context, c *client.Client, id string) (client.TxnResul
 // A retried transfer gets its original result, although the balance no longer covers it.
 func ExampleClient_Recall() {
 	node := startNode() // stands in for your cluster
-	defer node.stop()
 	dir, err := os.MkdirTemp("", "transfers-")
 	if err != nil {
 		log.Fatal(err)

@@ -15,7 +15,6 @@ import (
 
 func ExampleOpen() {
 	node := startNode() // stands in for your cluster
-	defer node.stop()
 
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

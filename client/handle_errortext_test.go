@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -14,22 +13,4 @@ func TestNestedErrorsShowOneOutcome(t *testing.T) {
 	text := handlerFailed(Unknown, NotSent(inner), invalidOption("abandon", "denied")).Error()
 	require.Equal(t, 1, strings.Count(text, "(outcome"), text)
 	require.Regexp(t, `stock: get: KEY_EMPTY.*denied \(outcome unknown\)$`, text)
-}
-
-func TestStepKeyPanicMentionsTheMissingOption(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		_, err := f.Consumer("c").Handle(t.Context(), payment, func(_ context.Context, w *Work) ([]byte, error) {
-			return []byte(w.Grant.StepKey("capture")), nil
-		})
-		require.ErrorContains(t, err, "WithExternal")
-	})
-}
-
-func TestPanicStackIsLoggedButNotStored(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		c := f.Consumer("c")
-		handleOnce(t.Context(), c, payment, func(context.Context, *Work) ([]byte, error) { panic("boom") })
-		require.Equal(t, "handler panicked: boom", f.record(c).LastError)
-		require.Contains(t, f.log.String(), "handle_errortext_test.go")
-	})
 }

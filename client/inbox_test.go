@@ -8,15 +8,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/fake"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // serveInboxReads makes the cluster respond to inbox reads with the output of the view function, at
 // cluster time 10,000 ms.
 func serveInboxReads(f *fakeCluster, view func(*kvoncev1.InboxRead) (v *kvoncev1.InboxView, more bool)) {
-	f.setScript(func(_ *fakeNode, r *kvoncev1.Request) action {
+	f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action {
 		v, more := view(r.GetRead().GetInbox())
-		return action{response: &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, ClusterTimeMs: 10_000,
+		return fake.Action{Response: &kvoncev1.Response{Code: kvoncev1.Code_OK, Outcome: kvoncev1.Outcome_APPLIED, ClusterTimeMs: 10_000,
 			Result: &kvoncev1.Response_Read{Read: &kvoncev1.ReadResult{Inbox: v, More: more}}}}
 	})
 }
@@ -48,8 +49,8 @@ func TestInboxMessageReturnsTheRecord(t *testing.T) {
 	_, err = x.Message(testCtx(t), "payments", "order-2", Serializable())
 	require.ErrorIs(t, err, ErrNotFound)
 	require.Equal(t, NotApplied, OutcomeOf(err))
-	last := f.requests(func(*kvoncev1.Request) bool { return true })[1]
-	require.Equal(t, kvoncev1.Consistency_SERIALIZABLE, last.request.GetRead().GetConsistency())
+	last := f.Requests(func(*kvoncev1.Request) bool { return true })[1]
+	require.Equal(t, kvoncev1.Consistency_SERIALIZABLE, last.Request.GetRead().GetConsistency())
 }
 
 // Each page starts after the last element of the previous page, and requests no more elements than
@@ -166,17 +167,17 @@ func TestInboxChangesSendExpectedCommands(t *testing.T) {
 		m, err := c.change()
 		require.NoError(t, err)
 		require.NotZero(t, m.Index)
-		sent := f.requests(isWrite)
-		require.Equal(t, `inbox:{consumer:"c" message_key:"k" `+c.want+`}`, wire(sent[len(sent)-1].request.GetWrite().GetCommand()))
+		sent := f.Requests(fake.IsWrite)
+		require.Equal(t, `inbox:{consumer:"c" message_key:"k" `+c.want+`}`, wire(sent[len(sent)-1].Request.GetWrite().GetCommand()))
 	}
 	_, err := x.DeclareConsumer(ctx, "c", Spans{Retention: time.Hour, RedeliveryHorizon: time.Minute})
 	require.NoError(t, err)
 	_, err = x.ResetConsumer(ctx, "c")
 	require.NoError(t, err)
-	sent := f.requests(isWrite)
+	sent := f.Requests(fake.IsWrite)
 	require.Equal(t, `inbox:{consumer:"c" set_consumer:{spans:{retention_ms:3600000 redelivery_horizon_ms:60000}}}`,
-		wire(sent[len(sent)-2].request.GetWrite().GetCommand()))
-	require.Equal(t, `inbox:{consumer:"c" set_consumer:{}}`, wire(sent[len(sent)-1].request.GetWrite().GetCommand()))
+		wire(sent[len(sent)-2].Request.GetWrite().GetCommand()))
+	require.Equal(t, `inbox:{consumer:"c" set_consumer:{}}`, wire(sent[len(sent)-1].Request.GetWrite().GetCommand()))
 }
 
 // Invalid UTF-8 is rejected locally. Protobuf cannot encode it, so sending it would break the
@@ -188,7 +189,7 @@ func TestInboxRejectsInvalidUTF8(t *testing.T) {
 	require.ErrorIs(t, err, ErrInvalid)
 	_, err = x.Redrive(testCtx(t), DeadLetter{Consumer: "c", Key: "k"}, "n", "\xff")
 	require.ErrorIs(t, err, ErrInvalid)
-	require.Empty(t, f.requests(isWrite))
+	require.Empty(t, f.Requests(fake.IsWrite))
 }
 
 // Rejected operator commands return the matching sentinel error, with outcome NotApplied.
@@ -200,7 +201,7 @@ func TestInboxRejectionsMapToSentinelErrors(t *testing.T) {
 		kvoncev1.Code_MESSAGE_NOT_FOUND: ErrNotFound, kvoncev1.Code_NOT_RESOLVABLE: ErrRefused, kvoncev1.Code_KEY_TAKEN: ErrRefused,
 		kvoncev1.Code_RETENTION_TOO_SHORT: ErrInvalid,
 	} {
-		f.setScript(writes(func() action { return respondWith(code, kvoncev1.Outcome_NOT_APPLIED) }))
+		f.SetScript(fake.Writes(func() fake.Action { return fake.RespondWith(code, kvoncev1.Outcome_NOT_APPLIED) }))
 		_, err := x.ResolveNotApplied(testCtx(t), "c", "k")
 		require.ErrorIs(t, err, want)
 		_, err = x.Redrive(testCtx(t), DeadLetter{Consumer: "c", Key: "k"}, "n", "q")
@@ -215,14 +216,14 @@ func TestInboxRejectionsMapToSentinelErrors(t *testing.T) {
 func TestG10RedriveIsResentAfterItsResponseIsLost(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	x := f.open().Inbox()
-	f.setScript(once(isWrite, func() action { return respondWith(kvoncev1.Code_ANSWER_GONE, kvoncev1.Outcome_APPLIED) }))
+	f.SetScript(fake.Once(fake.IsWrite, func() fake.Action { return fake.RespondWith(kvoncev1.Code_ANSWER_GONE, kvoncev1.Outcome_APPLIED) }))
 	_, err := x.Redrive(testCtx(t), DeadLetter{Consumer: "c", Key: "k"}, "n", "q")
 	require.NoError(t, err)
-	require.Len(t, f.requests(isWrite), 2)
+	require.Len(t, f.Requests(fake.IsWrite), 2)
 
-	f.setScript(once(isWrite, func() action { return respondWith(kvoncev1.Code_ANSWER_GONE, kvoncev1.Outcome_APPLIED) }))
+	f.SetScript(fake.Once(fake.IsWrite, func() fake.Action { return fake.RespondWith(kvoncev1.Code_ANSWER_GONE, kvoncev1.Outcome_APPLIED) }))
 	_, err = x.ResolveNotApplied(testCtx(t), "c", "k")
 	require.ErrorIs(t, err, ErrAnswerGone)
 	require.Equal(t, Applied, OutcomeOf(err))
-	require.Len(t, f.requests(isWrite), 3)
+	require.Len(t, f.Requests(fake.IsWrite), 3)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/inboxfile"
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/client/internal/transfer"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -134,7 +135,7 @@ func importFull(message string) error {
 func (t *importTarget) Insert(ctx context.Context, items []transfer.Item) ([]transfer.Decision, error) {
 	return decideItems(items, func(items []*kvoncev1.InboxItem) ([]byte, error) {
 		c := t.inbox.client
-		cmd := command{Op: transfer.ImportOp, Opaque: len(c.config.DialOptions) == 0, Proto: &kvoncev1.Command{
+		cmd := engine.Command{Op: transfer.ImportOp, Opaque: len(c.config.DialOptions) == 0, Proto: &kvoncev1.Command{
 			Kind: &kvoncev1.Command_ImportItems{ImportItems: &kvoncev1.ImportItems{Consumer: []byte(t.consumer), Items: items}}}}
 		for {
 			r, err := c.driver.WriteUnregistered(ctx, cmd)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/kvonce/kvonce/client/internal/fake"
 	"github.com/kvonce/kvonce/internal/sys/typed"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -17,7 +18,7 @@ import (
 // trailing comma.
 func TestEndpointsAcceptCommaSeparatedLists(t *testing.T) {
 	f := newFakeCluster(t, 3)
-	list := " " + strings.Join(f.endpoints(), ", ") + ","
+	list := " " + strings.Join(f.Endpoints(), ", ") + ","
 	for _, o := range []Option{WithEndpoints(list), WithPinnedEndpoints(strings.Split(list, ",")...)} {
 		_, err := f.open(o).Put(testCtx(t), "k", []byte("v"))
 		require.NoError(t, err)
@@ -53,9 +54,9 @@ func TestErrorsNameTheUnreachableAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		const gone = "passthrough:///kv9.example.org:4101"
-		f.setScript(func(*fakeNode, *kvoncev1.Request) action {
-			a := refuse(kvoncev1.Code_NOT_LEADER)
-			a.response.Leader = &kvoncev1.Leader{NodeId: "n9", ClientAddress: gone}
+		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action {
+			a := fake.Refuse(kvoncev1.Code_NOT_LEADER)
+			a.Response.Leader = &kvoncev1.Leader{NodeId: "n9", ClientAddress: gone}
 			return a
 		})
 		_, err := f.open().Put(within(t, 3*time.Second), "k", nil)
@@ -104,7 +105,7 @@ func TestNegativeDurationsAreRejected(t *testing.T) {
 		require.ErrorContains(t, err, "must not be negative", name)
 		require.Equal(t, NotApplied, OutcomeOf(err), name)
 	}
-	require.Empty(t, f.requests(func(*kvoncev1.Request) bool { return true }))
+	require.Empty(t, f.Requests(func(*kvoncev1.Request) bool { return true }))
 }
 
 // An invalid consumer option is not the message's fault, so the message must be retried, not
@@ -131,7 +132,7 @@ func (q *fakeDelivery) DeadLetter(r error) error  { q.action, q.reason = "dead l
 func TestWriteCanBeConfiguredToFailFastWhenRegistryIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
-		f.registry.maxClients = 0
+		f.Registry.MaxClients = 0
 		c := f.open(WithoutWaitingForRoom())
 		begin := time.Now()
 		_, err := c.Put(testCtx(t), "k", []byte("v"))
@@ -140,9 +141,9 @@ func TestWriteCanBeConfiguredToFailFastWhenRegistryIsFull(t *testing.T) {
 		require.Equal(t, NotApplied, OutcomeOf(err))
 		require.Less(t, time.Since(begin), time.Second)
 
-		f.registry.mu.Lock()
-		f.registry.maxClients = 1
-		f.registry.mu.Unlock()
+		f.Registry.Mu.Lock()
+		f.Registry.MaxClients = 1
+		f.Registry.Mu.Unlock()
 		_, err = c.Put(testCtx(t), "k", []byte("v"))
 		require.NoError(t, err, "the next write retries the registration")
 	})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -15,7 +16,7 @@ import (
 // [Unregistered]. They have no timeout other than the context's deadline. A nil error means that
 // the write was applied once. After an error, check [OutcomeOf] before repeating the write.
 type Commands struct {
-	submit func(context.Context, command) (Result, error)
+	submit func(context.Context, engine.Command) (Result, error)
 	// checkLabel fails if an earlier write may have used the label. It is nil without a label.
 	checkLabel func(ctx context.Context, op string) error
 	// fenced is true if submit adds a lock check.
@@ -151,7 +152,7 @@ func deleteOf(key string, options []DeleteOption) *kvoncev1.Delete {
 // DeleteRange atomically removes the keys in [start, end). An empty end means no upper bound.
 func (c Commands) DeleteRange(ctx context.Context, start, end string) (DeleteResult, error) {
 	d := &kvoncev1.DeleteRange{Start: []byte(start), End: []byte(end)}
-	r, err := c.submit(ctx, command{Op: "delete range", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_DeleteRange{DeleteRange: d}}})
+	r, err := c.submit(ctx, engine.Command{Op: "delete range", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_DeleteRange{DeleteRange: d}}})
 	return DeleteResult{Meta: r.Meta, Deleted: firstOp(r).Deleted}, err
 }
 
@@ -196,7 +197,7 @@ func (c Commands) Append(ctx context.Context, key string, suffix []byte) (Append
 //	c.CompareAndSwap(ctx, client.Absent("k"), value)
 func (c Commands) CompareAndSwap(ctx context.Context, condition Cmp, value []byte, options ...PutOption) (PutResult, error) {
 	key := string(condition.pb.GetKey())
-	r, err := c.Txn().If(condition).Then(OpPut(key, value, options...)).submit(ctx, command{Op: "compare and swap", Conditional: true})
+	r, err := c.Txn().If(condition).Then(OpPut(key, value, options...)).submit(ctx, engine.Command{Op: "compare and swap", Conditional: true})
 	return PutResult{r.Meta, firstOp(r).Previous, r.Lifetime}, err
 }
 
@@ -207,7 +208,7 @@ func (c Commands) SetSettings(ctx context.Context, settings map[string]uint64) (
 		s.Settings = append(s.Settings, &kvoncev1.SetSettings_Setting{Name: name, Value: value})
 	}
 	sortSettings(s.Settings) // map iteration order must not affect the command
-	r, err := c.submit(ctx, command{Op: "set settings", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: s}}})
+	r, err := c.submit(ctx, engine.Command{Op: "set settings", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: s}}})
 	return r.Meta, err
 }
 
@@ -216,7 +217,7 @@ func (c Commands) submitForKey(ctx context.Context, op, key string, cmd *kvoncev
 	if key == "" {
 		return Result{}, c.reject(ctx, op, keyEmpty(op))
 	}
-	return c.submit(ctx, command{Op: op, Proto: cmd})
+	return c.submit(ctx, engine.Command{Op: op, Proto: cmd})
 }
 
 func keyEmpty(op string) error {

@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/client/internal/engine"
+	"github.com/kvonce/kvonce/client/internal/fake"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -21,7 +23,7 @@ func TestCommandsEncodeRequestsAndDecodeResults(t *testing.T) {
 	result := &kvoncev1.Response{Result: &kvoncev1.Response_Command{Command: &kvoncev1.CommandResult{Revision: 9, Succeeded: true, Ops: []*kvoncev1.OpResult{{
 		Deleted: 2, Number: -3, Length: 4, Previous: &kvoncev1.KeyValue{Key: []byte("k"), Value: []byte("old"), Version: 5, TtlMs: 1500},
 	}}}}}
-	c := Commands{submit: func(_ context.Context, cmd command) (Result, error) {
+	c := Commands{submit: func(_ context.Context, cmd engine.Command) (Result, error) {
 		got = cmd.Proto
 		return convert.Result("n1", result), nil
 	}}
@@ -81,7 +83,7 @@ func wire(cmd *kvoncev1.Command) string {
 
 func TestTxnEncodesComparisonsAndOperations(t *testing.T) {
 	var got *kvoncev1.Command
-	c := Commands{submit: func(_ context.Context, cmd command) (Result, error) {
+	c := Commands{submit: func(_ context.Context, cmd engine.Command) (Result, error) {
 		got = cmd.Proto
 		return Result{}, nil
 	}}
@@ -128,12 +130,12 @@ func TestCompareAndSwapFailureIsReportedByWaitAndCancel(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open()
 	require.NoError(t, put(testCtx(t), c, "k"))
-	f.setScript(writes(func() action { return ignore }))
+	f.SetScript(fake.Writes(func() fake.Action { return fake.Ignore }))
 	swap := func(ctx context.Context) error { return errOf(c.CompareAndSwap(ctx, Absent("k"), []byte("2"))) }
 	waited, cancelled := requireUnknown(t, swap), requireUnknown(t, swap)
-	f.setScript(nil)
-	f.nodes[0].stop()
-	f.nodes[0].start()
+	f.SetScript(nil)
+	f.Nodes[0].Stop()
+	f.Nodes[0].Start()
 	for _, resolve := range []func(context.Context) (Result, error){waited.Wait, cancelled.Cancel} {
 		r, err := resolve(testCtx(t))
 		require.Error(t, err)
@@ -183,16 +185,16 @@ func keys(t *testing.T, seq func(func(KeyValue, error) bool)) (found []string) {
 func TestReadsAreRetried(t *testing.T) {
 	f := newFakeCluster(t, 2)
 	var n atomic.Int32
-	f.setScript(func(*fakeNode, *kvoncev1.Request) action {
+	f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action {
 		switch n.Add(1) {
 		case 1:
-			return refuse(kvoncev1.Code_NOT_READY)
+			return fake.Refuse(kvoncev1.Code_NOT_READY)
 		case 2:
-			return disconnect
+			return fake.Disconnect
 		case 3:
-			return respondWith(kvoncev1.Code_TIMEOUT, kvoncev1.Outcome_UNKNOWN)
+			return fake.RespondWith(kvoncev1.Code_TIMEOUT, kvoncev1.Outcome_UNKNOWN)
 		}
-		return serve
+		return fake.Serve
 	})
 	c := f.open()
 	_, err := c.Get(testCtx(t), "k")
@@ -200,9 +202,9 @@ func TestReadsAreRetried(t *testing.T) {
 	require.EqualValues(t, 4, n.Load())
 	_, err = c.Get(testCtx(t), "k", MaxAge(3*time.Second))
 	require.ErrorIs(t, err, ErrNotFound)
-	seen := f.requests(func(*kvoncev1.Request) bool { return true })
-	require.Equal(t, kvoncev1.Consistency_LINEARIZABLE, seen[0].request.GetRead().GetConsistency())
-	last := seen[len(seen)-1].request.GetRead()
+	seen := f.Requests(func(*kvoncev1.Request) bool { return true })
+	require.Equal(t, kvoncev1.Consistency_LINEARIZABLE, seen[0].Request.GetRead().GetConsistency())
+	last := seen[len(seen)-1].Request.GetRead()
 	require.Equal(t, kvoncev1.Consistency_SERIALIZABLE, last.GetConsistency())
 	require.EqualValues(t, 3000, last.GetMaxAgeMs())
 }
@@ -214,12 +216,12 @@ func TestPermanentReadFailuresAreNotRetried(t *testing.T) {
 	for code, want := range map[kvoncev1.Code]error{
 		kvoncev1.Code_TOO_OLD: ErrTooOld, kvoncev1.Code_INVALID_ARGUMENT: ErrInvalid, kvoncev1.Code_ANSWER_GONE: ErrAnswerGone,
 	} {
-		f.setScript(func(*fakeNode, *kvoncev1.Request) action { return refuse(code) })
-		before := len(f.requests(func(*kvoncev1.Request) bool { return true }))
+		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Refuse(code) })
+		before := len(f.Requests(func(*kvoncev1.Request) bool { return true }))
 		_, err := c.Get(testCtx(t), "k", Serializable())
 		require.ErrorIs(t, err, want)
 		require.Equal(t, NotApplied, OutcomeOf(err))
-		require.Len(t, f.requests(func(*kvoncev1.Request) bool { return true }), before+1)
+		require.Len(t, f.Requests(func(*kvoncev1.Request) bool { return true }), before+1)
 	}
 }
 
@@ -228,12 +230,12 @@ func TestAdminQueriesAndLeaderTransfer(t *testing.T) {
 		f := newFakeCluster(t, 3)
 		c := f.open(WithName("shop"), WithEagerRegistration())
 		ctx := testCtx(t)
-		s, err := c.Status(ctx, f.nodes[2].addr)
+		s, err := c.Status(ctx, f.Nodes[2].Addr)
 		require.NoError(t, err)
 		require.Equal(t, "n3", s.GetNodeId())
 
-		f.nodes[1].stop()
-		_, err = c.Status(ctx, f.nodes[1].addr)
+		f.Nodes[1].Stop()
+		_, err = c.Status(ctx, f.Nodes[1].Addr)
 		require.ErrorIs(t, err, ErrUnavailable)
 		require.Equal(t, NotApplied, OutcomeOf(err))
 
@@ -247,8 +249,8 @@ func TestAdminQueriesAndLeaderTransfer(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "n3", leader.GetNodeId())
 
-		for _, n := range f.nodes {
-			n.stop()
+		for _, n := range f.Nodes {
+			n.Stop()
 		}
 		_, err = c.Settings(within(t, 50*time.Millisecond))
 		require.ErrorIs(t, err, ErrUnavailable)

@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+
+	"github.com/kvonce/kvonce/client/internal/engine"
 )
 
 // Labeled returns write methods that are deduplicated by label, even across process restarts. It
@@ -21,7 +23,7 @@ import (
 // A repeated call may have a different fence (see [Commands.Fenced] and [OpCheckLock]). It still
 // returns the original response, unless that is [ErrLockLost]: then it is sent with the new fence.
 func (c *Client) Labeled(label string) Commands {
-	submit := func(ctx context.Context, cmd command) (Result, error) {
+	submit := func(ctx context.Context, cmd engine.Command) (Result, error) {
 		result, err := c.driver.WriteLabeled(ctx, label, cmd)
 		return result, publicError(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"math"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -35,7 +36,7 @@ func (c *Client) GetPrefix(ctx context.Context, prefix string, options ...ReadOp
 	spec := o.listingSpec("get prefix", prefix, PrefixEnd(prefix))
 	spec.Relists = true
 	var all Page
-	err := c.driver.Watch(ctx, spec, func(b eventBatch) bool {
+	err := c.driver.Watch(ctx, spec, func(b engine.EventBatch) bool {
 		if b.Reset {
 			all = Page{Meta: Meta{Revision: b.Revision, Node: b.Node}, Age: Age{AgeKnown: true}}
 		}
@@ -66,8 +67,8 @@ func (o *readOptions) checkConsistent(op, name string) error {
 }
 
 // listingSpec describes a watch that ends after its listing.
-func (o *readOptions) listingSpec(op, start, end string) watchSpec {
-	return watchSpec{Op: op, Start: start, End: end, Heartbeat: defaultWatchHeartbeat,
+func (o *readOptions) listingSpec(op, start, end string) engine.WatchSpec {
+	return engine.WatchSpec{Op: op, Start: start, End: end, Heartbeat: defaultWatchHeartbeat,
 		Mode: kvoncev1.WatchRequest_LIST_ONLY, KeysOnly: o.keysOnly}
 }
 
@@ -90,7 +91,7 @@ func (c *Client) consistentPages(ctx context.Context, start, end string, o *read
 			}
 		}
 		spec := o.listingSpec("range", start, end)
-		err := c.driver.Watch(ctx, spec, func(b eventBatch) bool {
+		err := c.driver.Watch(ctx, spec, func(b engine.EventBatch) bool {
 			for page := range o.pagesOf(b) {
 				if !yield(page, nil) {
 					return false
@@ -105,7 +106,7 @@ func (c *Client) consistentPages(ctx context.Context, start, end string, o *read
 }
 
 // pagesOf converts part of a listing into at least one page, applying [Limit].
-func (o *readOptions) pagesOf(b eventBatch) iter.Seq[Page] {
+func (o *readOptions) pagesOf(b engine.EventBatch) iter.Seq[Page] {
 	size := uint64(math.MaxInt)
 	if o.limit > 0 {
 		size = o.limit

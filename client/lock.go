@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -135,7 +136,7 @@ func (c *Client) newLock(entry *queueEntry, done func()) *Lock {
 	l.ctx.Context, l.cancel = context.WithCancelCause(entry.lifetime)
 	fenced := c.Fenced(entry.key)
 	l.fenced = true
-	l.submit = func(ctx context.Context, cmd command) (Result, error) {
+	l.submit = func(ctx context.Context, cmd engine.Command) (Result, error) {
 		r, err := fenced.submit(ctx, cmd)
 		if e, ok := err.(*Error); ok && e.Code == codeLockLost && !checksLock(cmd.Proto.GetTxn()) {
 			l.cancel(keyDeleted())

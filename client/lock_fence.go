@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -25,7 +26,7 @@ func OpCheckLock(lockKey string) Op {
 // [Commands.SetSettings] cannot be fenced, so it returns an error.
 func (c Commands) Fenced(lockKey string) Commands {
 	check := []*kvoncev1.Op{{Kind: &kvoncev1.Op_CheckLock{CheckLock: &kvoncev1.CheckLock{Key: []byte(lockKey)}}}}
-	return Commands{checkLabel: c.checkLabel, fenced: true, submit: func(ctx context.Context, cmd command) (Result, error) {
+	return Commands{checkLabel: c.checkLabel, fenced: true, submit: func(ctx context.Context, cmd engine.Command) (Result, error) {
 		txn := convert.Txn(cmd.Proto)
 		switch {
 		case lockKey == "":

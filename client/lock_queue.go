@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -24,7 +25,7 @@ func inQueue(name string, kv KeyValue) bool { return kv.Key == queueKey(name, kv
 // queueEntry is this client's key in the queue of a lock.
 type queueEntry struct {
 	owner     *Client // see lockClients
-	lifetime  *lifetime
+	lifetime  *engine.Lifetime
 	name, key string
 	token     uint64
 
@@ -61,7 +62,7 @@ func (c *Client) joinQueue(ctx context.Context, name string, o lockOptions) (*qu
 func (c *Client) joinOnce(ctx context.Context, name string, o lockOptions) (*queueEntry, *Error) {
 	join := &kvoncev1.Op{Kind: &kvoncev1.Op_JoinLock{JoinLock: &kvoncev1.JoinLock{Name: []byte(name), Value: o.value, NoWait: o.noWait}}}
 	txn := &kvoncev1.Txn{ThenOps: []*kvoncev1.Op{join}}
-	write := c.driver.NewWrite(command{Op: "lock", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: txn}}})
+	write := c.driver.NewWrite(engine.Command{Op: "lock", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: txn}}})
 	r, err := write.Run(ctx)
 	if err == nil {
 		return c.newQueueEntry(name, r), nil
@@ -78,7 +79,7 @@ func (c *Client) joinOnce(ctx context.Context, name string, o lockOptions) (*que
 func (c *Client) newQueueEntry(name string, joined Result) *queueEntry {
 	result := firstOp(joined)
 	token := uint64(result.Number)
-	e := &queueEntry{owner: c, lifetime: joined.Lifetime.(*lifetime), name: name, key: queueKey(name, token), token: token,
+	e := &queueEntry{owner: c, lifetime: joined.Lifetime.(*engine.Lifetime), name: name, key: queueKey(name, token), token: token,
 		more: result.More, revision: token}
 	for _, kv := range result.KeyValues {
 		e.ahead = append(e.ahead, kv.Key)
@@ -105,7 +106,7 @@ func (c *Client) undoJoin(name string, join *UnknownError) {
 // entry.
 func (e *queueEntry) remove(ctx context.Context) (existed bool, err error) {
 	deletion := &kvoncev1.Command{Kind: &kvoncev1.Command_Delete{Delete: deleteOf(e.key, nil)}}
-	write := e.owner.driver.NewWrite(command{Op: "unlock", Proto: deletion, Cluster: e.lifetime.ClusterID()})
+	write := e.owner.driver.NewWrite(engine.Command{Op: "unlock", Proto: deletion, Cluster: e.lifetime.ClusterID()})
 	r, err := write.Run(ctx)
 	return firstOp(r).Deleted > 0, publicError(err)
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/kvonce/kvonce/client/internal/engine"
 )
 
 const (
@@ -60,7 +62,7 @@ func (l *Lock) monitor() {
 	if deadline, _ := l.verified.state(); !time.Now().Before(deadline) {
 		// The registration may still be renewed. Free the lock as an expiry would, after the same
 		// margin for the holder to stop.
-		l.entry.owner.driver.Sleep(l.entry.lifetime, l.ttl()-safeDuration(l.ttl()))
+		l.entry.owner.driver.Sleep(l.entry.lifetime, l.ttl()-engine.SafeDuration(l.ttl()))
 		l.entry.leave()
 	}
 }

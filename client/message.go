@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/client/internal/label"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/internal/wire/codes"
@@ -80,7 +81,7 @@ func (e *MessageError) Error() string { return e.err.Error() }
 func (e *MessageError) Unwrap() error { return e.err }
 
 // inboxResponse is the response to an inbox call.
-type inboxResponse reply
+type inboxResponse engine.Reply
 
 func (r *inboxResponse) result() *kvoncev1.InboxResult { return r.Response.GetCommand().GetInbox() }
 

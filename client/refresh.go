@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -33,7 +34,7 @@ func (c Commands) Refresh(ctx context.Context, key string, ttl time.Duration) (M
 	if key == "" {
 		return Meta{}, c.reject(ctx, "refresh", keyEmpty("refresh"))
 	}
-	r, err := c.Txn().Then(OpRefresh(key, ttl)).submit(ctx, command{Op: "refresh", Refreshes: true})
+	r, err := c.Txn().Then(OpRefresh(key, ttl)).submit(ctx, engine.Command{Op: "refresh", Refreshes: true})
 	return r.Meta, err
 }
 

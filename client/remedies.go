@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -37,7 +38,7 @@ func (c *Client) ExpireClients(ctx context.Context, ids ...uint64) (out ExpireCl
 	for batch := range slices.Chunk(ids, expiryBatch) {
 		pb := &kvoncev1.Command{Kind: &kvoncev1.Command_ExpireClients{ExpireClients: &kvoncev1.ExpireClients{Ids: batch}}}
 		for more := true; more; {
-			r, err := c.remedy(ctx, command{Op: "expire clients", Proto: pb})
+			r, err := c.remedy(ctx, engine.Command{Op: "expire clients", Proto: pb})
 			if err != nil {
 				return out, err
 			}
@@ -67,7 +68,7 @@ type ResetClockMarkResult struct {
 // ResetClockMark requires the administer permission. It is idempotent.
 func (c *Client) ResetClockMark(ctx context.Context) (ResetClockMarkResult, error) {
 	pb := &kvoncev1.Command{Kind: &kvoncev1.Command_ResetClockMark{ResetClockMark: &kvoncev1.ResetClockMark{}}}
-	r, err := c.remedy(ctx, command{Op: "reset clock mark", Proto: pb})
+	r, err := c.remedy(ctx, engine.Command{Op: "reset clock mark", Proto: pb})
 	if err != nil {
 		return ResetClockMarkResult{}, err
 	}
@@ -78,7 +79,7 @@ func (c *Client) ResetClockMark(ctx context.Context) (ResetClockMarkResult, erro
 
 // remedy sends an idempotent command that must work without a client slot, and repeats it while its
 // outcome is unknown. On success, the result has two operations.
-func (c *Client) remedy(ctx context.Context, cmd command) (Result, error) {
+func (c *Client) remedy(ctx context.Context, cmd engine.Command) (Result, error) {
 	r, err := c.writeUnregistered(ctx, cmd)
 	for unknown := err; err != nil && OutcomeOf(err) == Unknown; {
 		c.driver.Sleep(ctx, retryPause)
@@ -94,7 +95,7 @@ func (c *Client) remedy(ctx context.Context, cmd command) (Result, error) {
 
 // bypassesFullRegistry reports whether a write that failed with err is sent again without a
 // registration. See [WithoutWaitingForRoom].
-func (c *Client) bypassesFullRegistry(cmd command, err error) bool {
+func (c *Client) bypassesFullRegistry(cmd engine.Command, err error) bool {
 	return err != nil && c.config.FailWhenFull && c.config.Journal == "" && cmd.Proto.Privileged() &&
 		errors.Is(err, ErrClientsFull) && OutcomeOf(err) == NotApplied
 }

@@ -9,11 +9,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/kvonce/kvonce/client/internal/engine"
 )
 
 func requireToken(t *testing.T, want string, option Option) {
 	t.Helper()
-	var c config
+	var c engine.Config
 	option(&c)
 	require.NoError(t, err1(c.Token()), "Open reads the token first")
 	token, err := c.Token()

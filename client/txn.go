@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -63,11 +64,11 @@ func (t *Txn) append(list []*kvoncev1.Op, ops []Op) []*kvoncev1.Op {
 // Commit runs the transaction. A failed comparison is not an error: Succeeded in the result reports
 // which branch ran. If any operation fails, the whole transaction has no effect.
 func (t *Txn) Commit(ctx context.Context) (TxnResult, error) {
-	return t.submit(ctx, command{Op: "txn"})
+	return t.submit(ctx, engine.Command{Op: "txn"})
 }
 
 // submit runs the transaction as a command.
-func (t *Txn) submit(ctx context.Context, c command) (Result, error) {
+func (t *Txn) submit(ctx context.Context, c engine.Command) (Result, error) {
 	if t.invalid != nil {
 		return Result{}, t.commands.reject(ctx, c.Op, invalidField(c.Op, t.invalid.Error()))
 	}
@@ -85,7 +86,7 @@ func (t *Txn) message(op string) (*kvoncev1.Txn, error) {
 	case t.commands.fenced:
 		return nil, invalidField(op, "a message's transaction cannot come from a Lock or from Fenced; "+
 			"use the client's Txn, and add OpCheckLock to both branches")
-	case hasEphemeralOp(t.txn.ThenOps) || hasEphemeralOp(t.txn.ElseOps):
+	case engine.HasEphemeralOp(t.txn.ThenOps) || engine.HasEphemeralOp(t.txn.ElseOps):
 		return nil, invalidField(op, "a message's transaction cannot write an ephemeral key, because a duplicate would not restore it")
 	}
 	return &t.txn, nil

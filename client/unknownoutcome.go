@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/client/internal/grace"
 )
 
@@ -12,12 +13,12 @@ import (
 // determined. Until then, the write occupies a slot in the request window.
 type UnknownError struct {
 	err   *Error
-	write write
+	write engine.Write
 }
 
 // publicError converts the driver's error for a pending write. Any other error stays as it is.
 func publicError(err error) error {
-	if pending, ok := err.(*pendingError); ok {
+	if pending, ok := err.(*engine.PendingError); ok {
 		return &UnknownError{err: pending.Err, write: pending.Write}
 	}
 	return err

@@ -3,6 +3,7 @@ package client
 import (
 	"unicode/utf8"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -21,14 +22,14 @@ func (x Inbox) IfVersion(version string) Inbox {
 }
 
 // verdict returns the command for an operator's call, including the condition of [Inbox.IfVersion].
-func (x Inbox) verdict(op string, m *kvoncev1.InboxCall) (command, error) {
+func (x Inbox) verdict(op string, m *kvoncev1.InboxCall) (engine.Command, error) {
 	if x.conditional {
 		if x.version == "" || !utf8.ValidString(x.version) {
-			return command{}, invalidField(op, "the version is empty or not valid UTF-8")
+			return engine.Command{}, invalidField(op, "the version is empty or not valid UTF-8")
 		}
 		if !m.RequireVersion(x.version) {
-			return command{}, invalidField(op, "this call cannot be conditional on a version")
+			return engine.Command{}, invalidField(op, "this call cannot be conditional on a version")
 		}
 	}
-	return command{Op: op, Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}}, nil
+	return engine.Command{Op: op, Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Inbox{Inbox: m}}}, nil
 }

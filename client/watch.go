@@ -4,6 +4,8 @@ import (
 	"context"
 	"iter"
 	"slices"
+
+	"github.com/kvonce/kvonce/client/internal/engine"
 )
 
 // EventType is the kind of change that an [Event] reports.
@@ -72,7 +74,7 @@ func (c *Client) Watch(ctx context.Context, key string, options ...WatchOption) 
 	return func(yield func(WatchBatch, error) bool) {
 		spec, err := watchSpecOf(key, options)
 		if err == nil {
-			err = c.driver.Watch(ctx, spec, func(b eventBatch) bool { return yield(watchBatchOf(b), nil) })
+			err = c.driver.Watch(ctx, spec, func(b engine.EventBatch) bool { return yield(watchBatchOf(b), nil) })
 		}
 		if err != nil {
 			yield(WatchBatch{}, err)
@@ -80,7 +82,7 @@ func (c *Client) Watch(ctx context.Context, key string, options ...WatchOption) 
 	}
 }
 
-func watchBatchOf(b eventBatch) WatchBatch {
+func watchBatchOf(b engine.EventBatch) WatchBatch {
 	batch := WatchBatch{Revision: b.Revision, ClusterID: b.ClusterID, Reset: b.Reset, Listing: b.Listing, More: b.More}
 	batch.Events = slices.Grow(batch.Events, len(b.Events))
 	for _, e := range b.Events {

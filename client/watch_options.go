@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -68,19 +69,19 @@ func WatchProgress() WatchOption { return func(o *watchOptions) { o.progress = t
 func watchForHolder(o *watchOptions) { o.forHolder = true }
 
 // watchSpecOf validates a watch's options, and converts them for the driver.
-func watchSpecOf(key string, options []WatchOption) (watchSpec, error) {
+func watchSpecOf(key string, options []WatchOption) (engine.WatchSpec, error) {
 	o := watchOptions{heartbeat: defaultWatchHeartbeat}
 	for _, f := range options {
 		f(&o)
 	}
 	if key == "" && !o.prefix && o.end == nil {
-		return watchSpec{}, keyEmpty("watch")
+		return engine.WatchSpec{}, keyEmpty("watch")
 	}
 	if problem := o.problem(key); problem != "" {
-		return watchSpec{}, invalidField("watch", problem)
+		return engine.WatchSpec{}, invalidField("watch", problem)
 	}
 	cluster, _ := hex.DecodeString(o.cluster) // The problem method has checked it.
-	spec := watchSpec{Op: "watch", Start: key, End: o.rangeEnd(key), Heartbeat: o.heartbeat, Cluster: string(cluster),
+	spec := engine.WatchSpec{Op: "watch", Start: key, End: o.rangeEnd(key), Heartbeat: o.heartbeat, Cluster: string(cluster),
 		Resets: o.resets(), Progress: o.progress, ForHolder: o.forHolder}
 	switch {
 	case o.after != nil:

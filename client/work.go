@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kvonce/kvonce/client/internal/engine"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -38,7 +39,7 @@ func (c *Consumer) newWork(m *Message) *Work {
 }
 
 // refuseCommit prevents a handler from committing its transaction without completing the message.
-func refuseCommit(context.Context, command) (Result, error) {
+func refuseCommit(context.Context, engine.Command) (Result, error) {
 	return Result{}, invalidField("txn",
 		"a handler must not call Commit; Handle commits the transaction when the handler returns")
 }

@@ -15,7 +15,7 @@ import (
 
 // A client retries an order because the first response was lost. The bank is called only once.
 func Example() {
-	c, err := client.Open(context.Background(), cluster) // use client.WithEndpoints for your cluster
+	c, err := client.Open(context.Background(), cluster()) // use client.WithEndpoints for your cluster
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func stripeError(w http.ResponseWriter, _ *http.Request, e idempotent.Problem) {
 
 // Stripe's client libraries recognize an error only by the "error" field of its body.
 func ExampleMiddleware_errorWriter() {
-	c, err := client.Open(context.Background(), cluster)
+	c, err := client.Open(context.Background(), cluster())
 	if err != nil {
 		log.Fatal(err)
 	}

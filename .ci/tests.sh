@@ -276,7 +276,7 @@ with_race_detector() {
 
 # These are the concurrent packages that a write passes through.
 race_core() {
-	with_race_detector ./client ./transport ./internal/server/service ./internal/replica{,/fairqueue,/raftguard}
+	with_race_detector ./client{,/internal/engine,/internal/nodetest} ./transport ./internal/server/service ./internal/replica{,/fairqueue,/raftguard}
 }
 
 race() {

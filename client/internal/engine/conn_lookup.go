@@ -60,6 +60,8 @@ func (d *Driver) newLookup(addr string) *lookup {
 		shuffle: d.mayBeLoadBalancer(addr)}
 }
 
+func (d *Driver) lookupSuffix() string { return d.engine.lookups.suffix() }
+
 // mayBeLoadBalancer needs no mutex, because the configured endpoints never change.
 func (d *Driver) mayBeLoadBalancer(addr string) bool {
 	return d.engine.endpoints.mayBeLoadBalancer(addr)

@@ -95,7 +95,7 @@ func (c *tlsConn) Read(b []byte) (int, error) {
 	_, alert, _ := strings.Cut(err.Error(), "remote error: tls:")
 	if strings.Contains(alert, "certificate") {
 		err = fmt.Errorf("the node rejected the client certificate %s: %w", c.creds.describeCertificate(), err)
-		c.creds.driver.engine.log.Warn(secure.CertificateWarning, "endpoint", c.addr, "err", err)
+		c.creds.driver.warnOfRejectedCertificate(c.addr, err)
 	}
 	return n, err
 }
@@ -108,4 +108,8 @@ func (c *tlsConn) Write(b []byte) (int, error) {
 		return len(b), nil
 	}
 	return n, err
+}
+
+func (d *Driver) warnOfRejectedCertificate(addr string, err error) {
+	d.engine.log.Warn(secure.CertificateWarning, "endpoint", addr, "err", err)
 }

@@ -8,8 +8,8 @@ import (
 // maxCloseReserve is the maximum part of Close's timeout that is reserved for deregistering.
 const maxCloseReserve = time.Second
 
-// unresolvedWrites describes the writes whose outcome was still unknown when their client closed.
-type unresolvedWrites struct {
+// UnresolvedWrites describes the writes whose outcome was still unknown when their client closed.
+type UnresolvedWrites struct {
 	ClientID uint64
 	// Unknown is their number.
 	Unknown int
@@ -19,7 +19,7 @@ type unresolvedWrites struct {
 
 // Deregister rejects new calls, fails the unsent ones, waits for the others, and closes the
 // registration. It returns when ctx is done, at the latest. At most one result is not nil.
-func (d *Driver) Deregister(ctx context.Context) (*unresolvedWrites, error) {
+func (d *Driver) Deregister(ctx context.Context) (*UnresolvedWrites, error) {
 	d.rejectNewCalls()
 	d.awaitDrained(ctx)
 

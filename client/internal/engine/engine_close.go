@@ -32,7 +32,7 @@ func (e *engine) failUnsent(code Code, message string) {
 
 // deregister fails all unfinished calls, and queues a close request if the client has a
 // registration that should be closed.
-func (e *engine) deregister() (closeCall *call, unresolved *unresolvedWrites) {
+func (e *engine) deregister() (closeCall *call, unresolved *UnresolvedWrites) {
 	e.deregistering = true
 	e.failUnsent(codeClosed, "") // The unsent calls here are releases of grants that arrived late.
 	// A client with a journal stays registered while writes are unresolved, so that the next
@@ -48,7 +48,7 @@ func (e *engine) deregister() (closeCall *call, unresolved *unresolvedWrites) {
 		closeCall.closeRequest = &kvoncev1.Close{FirstOutstanding: id.window.first, Unresolved: needsTombstone}
 	}
 	if n := e.endCalls(); n > 0 {
-		unresolved = &unresolvedWrites{Unknown: n}
+		unresolved = &UnresolvedWrites{Unknown: n}
 		if e.id != nil {
 			unresolved.ClientID = e.id.id
 		}

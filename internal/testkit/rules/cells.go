@@ -54,7 +54,8 @@ func passes(suite string, names ...string) []cell {
 	return []cell{c}
 }
 
-func goClient(names ...string) []cell { return passes("client", names...) }
+func goEngine(names ...string) []cell { return passes("client/internal/engine", names...) }
+func goNodes(names ...string) []cell  { return passes("client/internal/nodetest", names...) }
 func goSQL(names ...string) []cell    { return passes(sqlSuite, names...) }
 func pytest(names ...string) []cell   { return passes(pythonSuite, names...) }
 func junit(names ...string) []cell    { return passes(javaSuite, names...) }

@@ -39,10 +39,10 @@ func checkRow(cells ...[]cell) error {
 
 func TestOnlyACompletePassCounts(t *testing.T) {
 	for want, cells := range map[error][][]cell{
-		nil: {goClient("TestSlow", "TestPartly/go"), pytest("test_good"), node("${name} is good"), junit("good")},
-		errNotPassed: {goClient("TestSlow", "TestPartly"), passes("fsm", "TestBroken"), pytest("test_partly"),
+		nil: {passes("client", "TestSlow", "TestPartly/go"), pytest("test_good"), node("${name} is good"), junit("good")},
+		errNotPassed: {passes("client", "TestSlow", "TestPartly"), passes("fsm", "TestBroken"), pytest("test_partly"),
 			node("${name} partly"), node("broken"), junit("disabled")},
-		errNotRun: {goClient("TestElsewhere"), goClient("TestSlo"), goClient("TestSlow/java"), node("good")},
+		errNotRun: {passes("client", "TestElsewhere"), passes("client", "TestSlo"), passes("client", "TestSlow/java"), node("good")},
 	} {
 		for _, c := range cells {
 			assert.ErrorIs(t, checkRow(c), want, c)
@@ -53,6 +53,6 @@ func TestOnlyACompletePassCounts(t *testing.T) {
 func TestEmptyCellsAreRejected(t *testing.T) {
 	assert.NoError(t, checkRow(no("It has a reason.")))
 	assert.ErrorContains(t, checkRow(no("")), "explain the gap")
-	assert.ErrorContains(t, checkRow(goClient()), "cite a test")
+	assert.ErrorContains(t, checkRow(passes("client")), "cite a test")
 	assert.ErrorContains(t, checkRow(), "has 0 cells")
 }

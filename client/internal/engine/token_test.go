@@ -1,4 +1,4 @@
-package client
+package engine_test
 
 import (
 	"os"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	. "github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/internal/engine"
 )
 

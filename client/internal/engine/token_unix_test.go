@@ -1,6 +1,6 @@
 //go:build linux || darwin
 
-package client
+package engine_test
 
 import (
 	"fmt"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	. "github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/internal/engine"
 )
 

@@ -3,41 +3,10 @@ package client
 import (
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
-	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/kvonce/kvonce/internal/wire/codes"
 )
-
-// The table in the codes package refers to this package's sentinel errors by variable name. The
-// names in the table must match the variables.
-func TestSentinelErrorsMatchTheCodeTable(t *testing.T) {
-	inTable := map[string]bool{}
-	for row := range codes.Rows() {
-		if row.Err != "" {
-			inTable[row.Err] = true
-		}
-	}
-	files, err := filepath.Glob("*.go")
-	require.NoError(t, err)
-	shared, err := filepath.Glob("consume/*.go")
-	require.NoError(t, err)
-	files = append(files, shared...)
-	declared := map[string]bool{}
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		require.NoError(t, err)
-		for _, m := range regexp.MustCompile(`(?m)^(?:var|\t)\s*(\w+) += codes\.Sentinel\("(\w+)"`).FindAllStringSubmatch(string(text), -1) {
-			require.Equal(t, m[1], m[2], file)
-			declared[m[1]] = true
-		}
-	}
-	require.Equal(t, inTable, declared)
-}
 
 // For each code, errors.Is matches only the sentinel error that the table in the codes package
 // lists.

@@ -22,7 +22,7 @@ const checksPerLifetime = 20
 func SafeDuration(ttl time.Duration) time.Duration { return ttl - ttl/10 - clockStepMargin }
 
 // Lifetime is a context that is cancelled before the cluster can expire a registration and delete
-// its ephemeral keys and locks. Its methods never take the client's mutex, because callers pass the
+// its ephemeral keys and locks. Its methods never take the driver's mutex, because callers pass the
 // lifetime back to the client as their context.
 type Lifetime struct {
 	context.Context

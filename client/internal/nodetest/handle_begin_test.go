@@ -2,6 +2,7 @@ package nodetest
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -73,14 +74,21 @@ func TestRunStopsWaitingForAGrantAtShutdown(t *testing.T) {
 
 func TestLateGrantIsRenewedBeforeTheHandlerStarts(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		task := f.runTask("c", WithExternal(0), WithLease(shortLease), onGrant(func() { <-time.After(shortLease * 3 / 4) }))
-		var remaining time.Duration
+		var renewed atomic.Bool
+		delayGrant := WithObserver(func(d Decision) {
+			switch d.Call {
+			case "begin":
+				<-time.After(shortLease * 3 / 4)
+			case "extend":
+				renewed.Store(true)
+			}
+		})
+		task := f.runTask("c", WithExternal(0), WithLease(shortLease), delayGrant)
 		d := task.attempt(t.Context(), func(ctx context.Context, _ *Work) ([]byte, error) {
-			remaining = f.record(task.consumer).Lease
+			require.True(t, renewed.Load())
 			return nil, sourcetest.Work(ctx, 2*shortLease)
 		})
 		require.NoError(t, d.Err)
-		require.Greater(t, remaining, shortLease/2)
 	})
 }
 

@@ -33,6 +33,9 @@ var (
 	StoreOf func(consumer, handler any) consume.Store
 	// LookBusy makes an unused consumer behave as it would under a load.
 	LookBusy func(consumer any, load Load)
+	// ReportResponse tells a queue what Consumer.Handle would after the response to an inbox call. It
+	// tells it nothing after a grant.
+	ReportResponse func(op string, response *kvoncev1.Response, queue consume.Delivery) error
 	// OpOf wraps an operation for which the client has no constructor.
 	OpOf func(op *kvoncev1.Op) any
 )

@@ -2,6 +2,8 @@ package lint
 
 import (
 	"maps"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -106,4 +108,17 @@ func dependencies(imports map[string][]string, path string) []string {
 		}
 	}
 	return all
+}
+
+// Sessions, pools and watches share a package with the driver, so the compiler cannot enforce this.
+func TestOnlyTheDriverTakesTheEnginesMutex(t *testing.T) {
+	files, err := filepath.Glob(root + "/client/internal/engine/*.go")
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	throughAField := regexp.MustCompile(`\.driver\.(mu\.|engine\.)`)
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		require.NoError(t, err)
+		require.Empty(t, throughAField.FindString(string(source)), "%s must call a method of Driver instead", file)
+	}
 }

@@ -70,7 +70,7 @@ func TestG10InboxCallIsNotResentToAnotherCluster(t *testing.T) {
 		f.Registry.Wipe()
 		f.Registry.Mu.Lock()
 		defer f.Registry.Mu.Unlock()
-		f.Registry.Incarnation = []byte("fedcba9876543210")
+		f.Registry.ClusterID = []byte("fedcba9876543210")
 		clear(f.Registry.Messages)
 	}))
 	c := f.open()
@@ -214,7 +214,7 @@ func TestGrantContextIsCancelledWhenHandleReturns(t *testing.T) {
 		case k.GetBegin() != nil:
 			return fake.Granted(1000, 3_600_000)
 		case k.GetAbandon() != nil:
-			return fake.Refuse(kvoncev1.Code_INVALID_ARGUMENT)
+			return fake.Reject(kvoncev1.Code_INVALID_ARGUMENT)
 		}
 		return fake.Serve
 	})
@@ -286,7 +286,7 @@ func TestRefusedResendLeavesOutcomeUnknown(t *testing.T) {
 		lose := afterLoss(f.Registry.Expire)
 		f.SetScript(func(n *fake.Node, r *kvoncev1.Request) fake.Action {
 			if fake.IsWrite(r) && len(f.Requests(fake.IsWrite)) > 2 {
-				return fake.Refuse(kvoncev1.Code_BUSY)
+				return fake.Reject(kvoncev1.Code_BUSY)
 			}
 			return lose(n, r)
 		})

@@ -55,7 +55,7 @@ func TestErrorsNameTheUnreachableAddress(t *testing.T) {
 		f := newFakeCluster(t, 1)
 		const gone = "passthrough:///kv9.example.org:4101"
 		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action {
-			a := fake.Refuse(kvoncev1.Code_NOT_LEADER)
+			a := fake.Reject(kvoncev1.Code_NOT_LEADER)
 			a.Response.Leader = &kvoncev1.Leader{NodeId: "n9", ClientAddress: gone}
 			return a
 		})

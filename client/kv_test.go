@@ -188,7 +188,7 @@ func TestReadsAreRetried(t *testing.T) {
 	f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action {
 		switch n.Add(1) {
 		case 1:
-			return fake.Refuse(kvoncev1.Code_NOT_READY)
+			return fake.Reject(kvoncev1.Code_NOT_READY)
 		case 2:
 			return fake.Disconnect
 		case 3:
@@ -216,7 +216,7 @@ func TestPermanentReadFailuresAreNotRetried(t *testing.T) {
 	for code, want := range map[kvoncev1.Code]error{
 		kvoncev1.Code_TOO_OLD: ErrTooOld, kvoncev1.Code_INVALID_ARGUMENT: ErrInvalid, kvoncev1.Code_ANSWER_GONE: ErrAnswerGone,
 	} {
-		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Refuse(code) })
+		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Reject(code) })
 		before := len(f.Requests(func(*kvoncev1.Request) bool { return true }))
 		_, err := c.Get(testCtx(t), "k", Serializable())
 		require.ErrorIs(t, err, want)

@@ -27,7 +27,7 @@ func TestG4JournalKeepsUnresolvedWritesWhileTokenIsInvalid(t *testing.T) {
 				f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
 				crash(t, c)
 
-				f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Refuse(code) })
+				f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Reject(code) })
 				c = f.open(WithJournal(path))
 				cancelsBefore := len(f.Requests(fake.IsCancel))
 				err := f.interruptAt(fake.IsCancel, func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
@@ -55,7 +55,7 @@ func TestWritesSurviveTokenExpiryAndRenewal(t *testing.T) {
 		c := f.open()
 		_, err := c.Increment(testCtx(t), "n", 1)
 		require.NoError(t, err)
-		actions := []fake.Action{fake.Refuse(kvoncev1.Code_UNAUTHENTICATED), fake.ApplyAndDisconnect, fake.Refuse(kvoncev1.Code_UNAUTHENTICATED), fake.Refuse(kvoncev1.Code_UNAUTHENTICATED), fake.Serve}
+		actions := []fake.Action{fake.Reject(kvoncev1.Code_UNAUTHENTICATED), fake.ApplyAndDisconnect, fake.Reject(kvoncev1.Code_UNAUTHENTICATED), fake.Reject(kvoncev1.Code_UNAUTHENTICATED), fake.Serve}
 		f.SetScript(fake.Writes(func() (next fake.Action) {
 			next, actions = actions[0], actions[1:]
 			return next
@@ -67,7 +67,7 @@ func TestWritesSurviveTokenExpiryAndRenewal(t *testing.T) {
 		require.Empty(t, actions)
 		require.GreaterOrEqual(t, time.Since(began), 2*engine.AuthRetryDelay, "retries with a rejected token must be delayed")
 
-		f.SetScript(fake.Writes(fake.Always(fake.Refuse(kvoncev1.Code_UNAUTHENTICATED))))
+		f.SetScript(fake.Writes(fake.Always(fake.Reject(kvoncev1.Code_UNAUTHENTICATED))))
 		_, err = c.Increment(testCtx(t), "n", 1)
 		require.ErrorIs(t, err, ErrUnauthenticated)
 		require.Equal(t, NotApplied, OutcomeOf(err))

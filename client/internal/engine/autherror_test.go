@@ -60,7 +60,7 @@ func TestQueriesReportWhyAuthenticationFailed(t *testing.T) {
 func TestReadsAndWritesReportWhyAuthenticationFailed(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	registered := f.open(WithEagerRegistration())
-	f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Refuse(kvoncev1.Code_UNAUTHENTICATED) })
+	f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Reject(kvoncev1.Code_UNAUTHENTICATED) })
 	for _, c := range []*Client{registered, f.open()} {
 		for _, err := range []error{err1(c.Get(testCtx(t), "k")), err1(c.Put(testCtx(t), "k", nil))} {
 			require.ErrorIs(t, err, ErrUnauthenticated)

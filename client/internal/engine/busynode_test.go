@@ -22,7 +22,7 @@ func withBusyNode(t *testing.T, keepalive fake.Action, test func(*testing.T, *fa
 		c := f.open()
 		require.NoError(t, put(testCtx(t), c, "k"))
 		f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action {
-			if fake.IsTouch(r) {
+			if fake.IsKeepalive(r) {
 				return keepalive
 			}
 			return fake.Ignore
@@ -49,12 +49,12 @@ func TestWriteWaitsForABusyNodeUntilTheResponseLimit(t *testing.T) {
 	withBusyNode(t, fake.Serve, func(t *testing.T, f *fakeCluster, c *Client) {
 		go func() { _ = put(t.Context(), c, "k") }()
 		requireLeavesAfter(t, c, 15*time.Second)
-		require.LessOrEqual(t, len(f.Requests(fake.IsTouch)), 16, "at most one probe per second")
+		require.LessOrEqual(t, len(f.Requests(fake.IsKeepalive)), 16, "at most one probe per second")
 	})
 }
 
 func TestOnlyACommittedProbeExtendsTheWait(t *testing.T) {
-	for name, keepalive := range map[string]fake.Action{"silent": fake.Ignore, "refusing": fake.Refuse(kvoncev1.Code_BUSY)} {
+	for name, keepalive := range map[string]fake.Action{"silent": fake.Ignore, "refusing": fake.Reject(kvoncev1.Code_BUSY)} {
 		t.Run(name, func(t *testing.T) {
 			withBusyNode(t, keepalive, func(t *testing.T, _ *fakeCluster, c *Client) {
 				go func() { _ = put(t.Context(), c, "k") }()
@@ -67,7 +67,7 @@ func TestOnlyACommittedProbeExtendsTheWait(t *testing.T) {
 func TestClientLeavesABusyNodeThatStopsCommitting(t *testing.T) {
 	withBusyNode(t, fake.Serve, func(t *testing.T, f *fakeCluster, c *Client) {
 		go func() { _ = put(t.Context(), c, "k") }()
-		require.Eventually(t, func() bool { return len(f.Requests(fake.IsTouch)) == 4 }, time.Minute, time.Millisecond)
+		require.Eventually(t, func() bool { return len(f.Requests(fake.IsKeepalive)) == 4 }, time.Minute, time.Millisecond)
 		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Ignore })
 		requireLeavesAfter(t, c, 2*time.Second)
 	})
@@ -87,7 +87,7 @@ func TestNoProbeIsSentWithoutAPendingWrite(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		go func() { _, _ = c.Get(t.Context(), "k") }()
 		requireLeavesAfter(t, c, 2*time.Second)
-		require.Empty(t, f.Requests(fake.IsTouch))
+		require.Empty(t, f.Requests(fake.IsKeepalive))
 	})
 }
 
@@ -99,7 +99,7 @@ func TestOwnerOfAnEphemeralKeyStaysOnABusyNode(t *testing.T) {
 			c := f.open(WithTTL(ttl))
 			require.NoError(t, put(testCtx(t), c, "k"))
 			testclient.DriverOf(c).MarkOwner()
-			f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action { return fake.Action{Apply: fake.IsTouch(r)} })
+			f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action { return fake.Action{Apply: fake.IsKeepalive(r)} })
 			go func() { _ = put(t.Context(), c, "k") }()
 			requireLeavesAfter(t, c, 15*time.Second)
 		})

@@ -113,7 +113,7 @@ func TestCloseNeverHangs(t *testing.T) {
 			f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Ignore })
 		},
 		"everything is refused": func(f *fakeCluster) {
-			f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return refuseFor(time.Minute) })
+			f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return rejectFor(time.Minute) })
 		},
 		"handshakes hang": func(f *fakeCluster) { f.Nodes[0].Silent = true; f.Restart() },
 		"streams keep breaking": func(f *fakeCluster) {
@@ -146,7 +146,7 @@ func TestCloseNeverHangs(t *testing.T) {
 func TestCloseFailsRefusedWritesAsNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.SetScript(fake.Writes(func() fake.Action { return refuseFor(time.Minute) }))
+		f.SetScript(fake.Writes(func() fake.Action { return rejectFor(time.Minute) }))
 		c := f.open()
 		waiting := make(chan error, 1)
 		go func() { waiting <- put(context.WithoutCancel(t.Context()), c, "k") }()

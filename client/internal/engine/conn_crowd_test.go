@@ -69,7 +69,7 @@ func TestClientInACrowdLeavesANodeThatStaysWithoutALeader(t *testing.T) {
 			f.SetLeader("n2")
 			f.SetScript(func(n *fake.Node, _ *kvoncev1.Request) fake.Action {
 				if n == f.Nodes[0] {
-					return fake.Refuse(kvoncev1.Code_NOT_READY)
+					return fake.Reject(kvoncev1.Code_NOT_READY)
 				}
 				return fake.Serve
 			})

@@ -34,6 +34,6 @@ func TestTimeoutErrorReportsRefusedRegistration(t *testing.T) {
 func TestRejectionNamesTheUnreachableLeader(t *testing.T) {
 	e := newEngine(&Config{Endpoints: []string{"a:1"}})
 	e.endpoints.markFailed("b:2", time.Now())
-	refusal := &kvoncev1.Response{Code: kvoncev1.Code_NOT_LEADER, Message: "it doesn't lead", Leader: &kvoncev1.Leader{ClientAddress: "b:2"}}
-	require.ErrorContains(t, e.rejectionError(newCall(kindRead, "get"), refusal), "it doesn't lead; the leader advertises b:2, which is unreachable")
+	rejection := &kvoncev1.Response{Code: kvoncev1.Code_NOT_LEADER, Message: "it doesn't lead", Leader: &kvoncev1.Leader{ClientAddress: "b:2"}}
+	require.ErrorContains(t, e.rejectionError(newCall(kindRead, "get"), rejection), "it doesn't lead; the leader advertises b:2, which is unreachable")
 }

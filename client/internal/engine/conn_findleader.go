@@ -116,7 +116,7 @@ func (d *Driver) impatientWith(addrs []string, s *search[dialResult]) *search[di
 
 // hello returns the client's current identity and the handshake message for a new stream.
 func (e *engine) hello() (*identity, *kvoncev1.Hello) {
-	hello := &kvoncev1.Hello{Incarnation: e.incarnation}
+	hello := &kvoncev1.Hello{Incarnation: e.clusterID}
 	if e.id == nil || e.id.clusterLost {
 		return nil, hello
 	}

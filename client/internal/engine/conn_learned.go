@@ -54,8 +54,8 @@ func (d *Driver) clusterToProve(addr string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	learnedFrom := d.engine.endpoints.records[addr].cluster
-	if learnedFrom != nil && d.engine.incarnation != nil {
-		return d.engine.incarnation
+	if learnedFrom != nil && d.engine.clusterID != nil {
+		return d.engine.clusterID
 	}
 	return learnedFrom
 }

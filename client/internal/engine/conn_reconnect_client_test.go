@@ -61,7 +61,7 @@ func TestClientTriesEndpointsInTurn(t *testing.T) {
 			if n.ID == "n3" {
 				return fake.Serve
 			}
-			return fake.Refuse(kvoncev1.Code_NOT_READY)
+			return fake.Reject(kvoncev1.Code_NOT_READY)
 		})
 		r, err := f.open(engine.WithLeaderless(10*time.Millisecond)).Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
@@ -76,7 +76,7 @@ func TestClientIgnoresUnreachableLeaderHint(t *testing.T) {
 		if n.ID == "n2" {
 			return fake.Serve
 		}
-		a := fake.Refuse(kvoncev1.Code_NOT_LEADER)
+		a := fake.Reject(kvoncev1.Code_NOT_LEADER)
 		a.Response.Leader = &kvoncev1.Leader{NodeId: "n2", ClientAddress: "127.0.0.1:1"}
 		return a
 	})
@@ -141,7 +141,7 @@ func TestCircularLeaderHintsCauseNoBusyLoop(t *testing.T) {
 			if n == other {
 				other = f.Nodes[1]
 			}
-			a := fake.Refuse(kvoncev1.Code_NOT_LEADER)
+			a := fake.Reject(kvoncev1.Code_NOT_LEADER)
 			a.Response.Leader = &kvoncev1.Leader{NodeId: other.ID, ClientAddress: other.Addr}
 			return a
 		})

@@ -51,7 +51,7 @@ func TestRegistrationRedirectsAndElectionsReuseConnections(t *testing.T) {
 func TestConnectionsToALeaderlessLoadBalancerAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 3)
-		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Refuse(kvoncev1.Code_NOT_READY) })
+		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Reject(kvoncev1.Code_NOT_READY) })
 		ports := &fake.BusyPorts{}
 		ports.Dial = func(ctx context.Context, _ string) (net.Conn, error) {
 			return f.Dial(ctx, f.Nodes[ports.Dials.Load()%3].Addr)
@@ -114,7 +114,7 @@ func TestRejectedCredentialsNeedANewConnectionOnlyWithoutAToken(t *testing.T) {
 				if rejected.Swap(true) {
 					return fake.Serve
 				}
-				return fake.Refuse(kvoncev1.Code_UNAUTHENTICATED)
+				return fake.Reject(kvoncev1.Code_UNAUTHENTICATED)
 			})
 			require.NoError(t, put(testCtx(t), c, "k"))
 			require.Equal(t, wantDials, ports.Dials.Load())

@@ -82,7 +82,7 @@ func (d *Driver) OpenLockOwner(ttl time.Duration) *Driver {
 	first := d.knownAddrs()[0]
 	d.mu.Lock()
 	owner.engine.endpoints.inherit(d.engine.endpoints, first)
-	owner.engine.incarnation = d.engine.incarnation
+	owner.engine.clusterID = d.engine.clusterID
 	d.mu.Unlock()
 
 	owner.goroutines.Go(owner.run)
@@ -120,7 +120,7 @@ func (d *Driver) ClientID() uint64 {
 func (d *Driver) ClusterID() []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.engine.incarnation
+	return d.engine.clusterID
 }
 
 // Connection returns the address and the ID of the node that has the session. Both are empty if

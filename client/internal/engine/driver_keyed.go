@@ -76,7 +76,7 @@ func (d *Driver) disown(x *call) {
 
 // asLost describes a write that was sent.
 func (c *call) asLost() *LostRequest {
-	return &LostRequest{sent: c.sent, cluster: c.identity.incarnation}
+	return &LostRequest{sent: c.sent, cluster: c.identity.clusterID}
 }
 
 // newResend returns a new call that repeats the command of c, whose response was lost.

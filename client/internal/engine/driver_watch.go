@@ -98,7 +98,7 @@ func (d *Driver) markWatchFailed(addr string) {
 func (d *Driver) recheckCluster() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.engine.incarnation != nil && d.session == nil {
+	if d.engine.clusterID != nil && d.session == nil {
 		d.engine.verifyCluster = true
 		d.wakeLocked()
 	}

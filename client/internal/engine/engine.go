@@ -36,9 +36,9 @@ type engine struct {
 	registering *call
 	// eager requests a registration even if no write is waiting.
 	eager bool
-	// incarnation identifies the cluster that the client is bound to. It is nil until the client
+	// clusterID identifies the cluster that the client is bound to. It is nil until the client
 	// has learned the cluster's identity.
-	incarnation []byte
+	clusterID []byte
 	// verifyCluster is set when a node reported a different cluster. It forces a connection
 	// attempt, to check which cluster the endpoints belong to.
 	verifyCluster bool
@@ -68,8 +68,8 @@ type engine struct {
 	drained chan struct{}
 
 	// lastEntry is the send time of this client's latest request that reached the Raft log.
-	// nextTouch is the earliest time for the next keepalive (a Touch request).
-	lastEntry, nextTouch time.Time
+	// nextKeepalive is the earliest time for the next keepalive (a Touch request).
+	lastEntry, nextKeepalive time.Time
 
 	// fastestCommit is the lowest latency of any request that reached the log, or zero.
 	fastestCommit time.Duration
@@ -443,16 +443,16 @@ func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.secret = nil
 	e.id.confirmed = c.sent
 	e.recorder.record(journal.Registered(r))
-	e.incarnation = r.GetIncarnation()
+	e.clusterID = r.GetIncarnation()
 	e.registering = nil
 	e.eager = false
-	e.nextTouch = e.lastEntry.Add(e.touchInterval())
+	e.nextKeepalive = e.lastEntry.Add(e.keepaliveInterval())
 	e.config.Log.Debug("registered", "client", e.id.id, "name", e.config.Name)
 }
 
-// touchInterval returns how long the client may go without a log entry before it sends a keepalive.
+// keepaliveInterval returns how long the client may go without a log entry before it sends a keepalive.
 // An owner of locks or ephemeral keys renews sooner, to leave more of its TTL for a failover.
-func (e *engine) touchInterval() time.Duration {
+func (e *engine) keepaliveInterval() time.Duration {
 	if e.id.lifetime != nil {
 		return e.id.ttl() / 6
 	}

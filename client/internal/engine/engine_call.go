@@ -20,7 +20,7 @@ const (
 	kindRead
 	kindRegister
 	kindClose
-	kindTouch
+	kindKeepalive
 )
 
 // frameOverhead is an upper bound on the bytes that a request adds to a frame, excluding its

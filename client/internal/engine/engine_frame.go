@@ -33,7 +33,7 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 	}
 	f := &frame{engine: e, stream: s, now: now}
 	e.register(now)
-	f.touch()
+	f.sendKeepalive()
 	f.sendDue(&e.retries)
 	f.sendDue(&e.resends)
 	f.sendUnsequenced()
@@ -49,7 +49,7 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 // is woken anyway when a response frees capacity.
 func (e *engine) next(s *stream) time.Time {
 	var next time.Time
-	for _, due := range []time.Time{e.retries.next(s), e.resends.next(s), e.touchDue(s)} {
+	for _, due := range []time.Time{e.retries.next(s), e.resends.next(s), e.keepaliveDue(s)} {
 		if due.IsZero() {
 			continue
 		}
@@ -68,9 +68,9 @@ func (e *engine) idle(s *stream) bool {
 		return false
 	}
 	isCurrent := s == e.stream && !s.retired
-	// The sender has a timer for the next keepalive only if it could send one. See touchDue.
-	canTouch := !s.touching && s.hasCapacity(frameOverhead)
-	if !isCurrent || !canTouch {
+	// The sender has a timer for the next keepalive only if it could send one. See keepaliveDue.
+	canSendKeepalive := !s.keepaliveInFlight && s.hasCapacity(frameOverhead)
+	if !isCurrent || !canSendKeepalive {
 		return false
 	}
 	identityMustChange := e.needsIdentity() || e.fromOldCluster(e.id)
@@ -86,15 +86,15 @@ func (q *resendQueue) next(s *stream) time.Time {
 	return due
 }
 
-// touchDue returns the time at which the next keepalive is due, or the zero time if no keepalive
+// keepaliveDue returns the time at which the next keepalive is due, or the zero time if no keepalive
 // should be sent.
-func (e *engine) touchDue(s *stream) time.Time {
+func (e *engine) keepaliveDue(s *stream) time.Time {
 	renewable := e.id != nil && !e.id.ended && !e.deregistering
 	if !renewable {
 		return time.Time{}
 	}
-	canTouch := s.identity == e.id && !s.touching && s.hasCapacity(frameOverhead)
-	if !canTouch {
+	canSendKeepalive := s.identity == e.id && !s.keepaliveInFlight && s.hasCapacity(frameOverhead)
+	if !canSendKeepalive {
 		return time.Time{}
 	}
 	due := e.renewalDue()
@@ -110,7 +110,7 @@ func (e *engine) renewalDue() time.Time {
 	if e.id.lifetime != nil { // failed writes do not extend the lifetime
 		renewed = e.id.confirmed
 	}
-	return later(renewed.Add(e.touchInterval()), e.nextTouch)
+	return later(renewed.Add(e.keepaliveInterval()), e.nextKeepalive)
 }
 
 // hasCapacity reports whether one more request fits.
@@ -157,17 +157,17 @@ func (e *engine) register(now time.Time) {
 	e.retries.add(e.registering, now)
 }
 
-// touch adds a keepalive to the frame if one is due.
-func (f *frame) touch() {
-	due := f.engine.touchDue(f.stream)
+// sendKeepalive adds a keepalive to the frame if one is due.
+func (f *frame) sendKeepalive() {
+	due := f.engine.keepaliveDue(f.stream)
 	if due.IsZero() || due.After(f.now) || !f.hasCapacity(frameOverhead) {
 		return
 	}
-	f.stream.touching = true
-	f.stream.touchedAt = f.now
+	f.stream.keepaliveInFlight = true
+	f.stream.keepaliveSentAt = f.now
 	f.engine.id.window.resetAcks()
 	touch := &kvoncev1.Touch{Progress: f.nextProgress()}
-	f.add(kindTouch, nil, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: touch}})
+	f.add(kindKeepalive, nil, &kvoncev1.Request{Kind: &kvoncev1.Request_Touch{Touch: touch}})
 	isProbe := f.now.Before(f.engine.renewalDue())
 	if isProbe {
 		f.stream.probeTag = f.stream.lastTag
@@ -217,7 +217,7 @@ func (f *frame) sendNewWrites() {
 			return
 		}
 		e.writes.take(c)
-		boundToOtherCluster := c.cluster != nil && !bytes.Equal(c.cluster, e.id.incarnation)
+		boundToOtherCluster := c.cluster != nil && !bytes.Equal(c.cluster, e.id.clusterID)
 		if boundToOtherCluster {
 			e.finish(c, nil, c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), 0)
 			continue

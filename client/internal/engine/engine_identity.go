@@ -14,13 +14,13 @@ const (
 )
 
 // identity is the client-side state of a registration: everything needed to keep sending requests
-// under one client ID. Driver.mu guards it. The ID, secret, incarnation and TTL never change.
+// under one client ID. Driver.mu guards it. The ID, secret, cluster ID and TTL never change.
 type identity struct {
-	id          uint64
-	secret      []byte
-	incarnation []byte
-	ttlMs       uint64
-	window      *window
+	id        uint64
+	secret    []byte
+	clusterID []byte
+	ttlMs     uint64
+	window    *window
 	// ended reports that the cluster has ended this registration, or that its lifetime has passed
 	// and the client is letting it expire. Unresolved requests are still retried, but no new
 	// requests are sent under this registration.
@@ -40,7 +40,7 @@ type identity struct {
 }
 
 func newIdentity(secret []byte, r *kvoncev1.Registered) *identity {
-	return &identity{id: r.GetClientId(), secret: secret, incarnation: r.GetIncarnation(), ttlMs: r.GetTtlMs(),
+	return &identity{id: r.GetClientId(), secret: secret, clusterID: r.GetIncarnation(), ttlMs: r.GetTtlMs(),
 		window: newWindow(r.GetWindow())}
 }
 

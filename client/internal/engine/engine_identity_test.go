@@ -41,7 +41,7 @@ func TestRetriedRegistrationCreatesOneClient(t *testing.T) {
 // If another client already uses the verifier, the registration is retried with a new verifier.
 func TestRegistrationReplacesAVerifierThatIsInUse(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.SetScript(fake.Once(isRegister, func() fake.Action { return fake.Refuse(kvoncev1.Code_VERIFIER_USED) }))
+	f.SetScript(fake.Once(isRegister, func() fake.Action { return fake.Reject(kvoncev1.Code_VERIFIER_USED) }))
 	require.NoError(t, put(testCtx(t), f.open(), "k"))
 	sent := f.Requests(isRegister)
 	require.NotEqual(t, sent[0].Request.GetRegister().GetVerifier(), sent[1].Request.GetRegister().GetVerifier())
@@ -71,7 +71,7 @@ func TestRegistrationIsRetriedWhileRegistryIsFull(t *testing.T) {
 // A rejected registration fails the writes that are waiting for it. The next write registers again.
 func TestRejectedRegistrationFailsWaitingWrites(t *testing.T) {
 	f := newFakeCluster(t, 1)
-	f.SetScript(fake.Once(isRegister, func() fake.Action { return fake.Refuse(kvoncev1.Code_INVALID) }))
+	f.SetScript(fake.Once(isRegister, func() fake.Action { return fake.Reject(kvoncev1.Code_INVALID) }))
 	c := f.open(WithTTL(time.Hour))
 	err := put(testCtx(t), c, "k")
 	require.ErrorIs(t, err, ErrInvalid)
@@ -87,7 +87,7 @@ func TestEagerRegistration(t *testing.T) {
 	f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Ignore })
 	_, err := Open(within(t, 50*time.Millisecond), WithEndpoints(f.Endpoints()...), WithDialOptions(dialer(f)), WithEagerRegistration())
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Refuse(kvoncev1.Code_INVALID) })
+	f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Reject(kvoncev1.Code_INVALID) })
 	_, err = Open(testCtx(t), WithEndpoints(f.Endpoints()...), WithDialOptions(dialer(f)), WithEagerRegistration())
 	require.ErrorIs(t, err, ErrInvalid)
 }
@@ -279,7 +279,7 @@ func TestClientNeverWritesToAnotherCluster(t *testing.T) {
 		go func() { sent <- put(testCtx(t), c, "k") }()
 		require.Eventually(t, func() bool { return len(f.Requests(fake.IsWrite)) == 1 }, testTimeout, time.Millisecond)
 		f.SetScript(nil)
-		own := f.Registry.SetIncarnation([]byte("fedcba9876543210"))
+		own := f.Registry.SetClusterID([]byte("fedcba9876543210"))
 		f.Restart()
 		err := <-sent
 		require.ErrorIs(t, err, ErrWrongCluster)
@@ -290,7 +290,7 @@ func TestClientNeverWritesToAnotherCluster(t *testing.T) {
 			require.Equal(t, NotApplied, OutcomeOf(err))
 		}
 		require.Empty(t, f.Registry.View().Keys)
-		f.Registry.SetIncarnation(own)
+		f.Registry.SetClusterID(own)
 		f.Restart()
 		require.NoError(t, put(testCtx(t), c, "next"))
 		for _, s := range f.Requests(fake.IsWrite)[1:] {
@@ -352,7 +352,7 @@ func TestOrderedClientKeepsWriteOrderUnderFaults(t *testing.T) {
 	f.SetScript(fake.Writes(func() fake.Action {
 		switch n.Add(1) % 17 {
 		case 3:
-			return fake.Refuse(kvoncev1.Code_BUSY)
+			return fake.Reject(kvoncev1.Code_BUSY)
 		case 9:
 			return fake.Disconnect
 		case 14:

@@ -73,7 +73,7 @@ func (r *recorder) take() []journal.Change {
 // Otherwise the request will never run.
 func (e *engine) restore(s *journal.State) error {
 	e.recorder = &recorder{labeled: make(map[string]*call)}
-	e.incarnation, e.secret = s.Incarnation, s.Secret
+	e.clusterID, e.secret = s.ClusterID, s.Secret
 	if s.Outdated != "" {
 		e.stop(Code(s.Outdated), outdatedMessage)
 	}

@@ -22,8 +22,8 @@ func (e *engine) receive(s *stream, r *kvoncev1.Response, now time.Time) {
 	e.checkNode(s, sent.kind, r, now)
 	e.updateIdentity(s, sent, r)
 	switch sent.kind {
-	case kindTouch:
-		e.handleTouchResponse(s, r, now)
+	case kindKeepalive:
+		e.handleKeepaliveResponse(s, r, now)
 	case kindRegister:
 		e.handleRegisterResponse(s, sent.call, r, now)
 	case kindClose:
@@ -97,12 +97,12 @@ func (e *engine) checkNode(s *stream, k kind, r *kvoncev1.Response, now time.Tim
 func (e *engine) handleNotLeader(s *stream, leader *kvoncev1.Leader, now time.Time) {
 	addr := s.redirect(leader)
 	if e.worthTrying(s, addr, now) {
-		if e.incarnation == nil {
+		if e.clusterID == nil {
 			// The stream is older than the cluster, so a new handshake must first report its ID.
 			e.leave(s, now)
 			return
 		}
-		accepted := e.endpoints.suggest(addr, e.incarnation)
+		accepted := e.endpoints.suggest(addr, e.clusterID)
 		if accepted {
 			e.leave(s, now)
 			return
@@ -150,7 +150,7 @@ func (e *engine) updateIdentity(s *stream, sent attempt, r *kvoncev1.Response) {
 	}
 
 	succeeded := r.GetCode() == kvoncev1.Code_OK && r.GetIndex() > 0
-	restartsTTL := sent.kind == kindTouch || sent.kind == kindWrite
+	restartsTTL := sent.kind == kindKeepalive || sent.kind == kindWrite
 	if succeeded && restartsTTL {
 		s.identity.confirm(sent, r)
 	}
@@ -162,16 +162,16 @@ func (e *engine) updateIdentity(s *stream, sent attempt, r *kvoncev1.Response) {
 	}
 }
 
-func (e *engine) handleTouchResponse(s *stream, r *kvoncev1.Response, now time.Time) {
-	s.touching = false
+func (e *engine) handleKeepaliveResponse(s *stream, r *kvoncev1.Response, now time.Time) {
+	s.keepaliveInFlight = false
 	switch {
 	case isAuthFailure(r.GetCode()) && e.id != nil:
 		e.log.Warn("a keepalive was denied; retrying with the current credentials until the client expires",
 			"client", e.id.id, "reason", r.GetMessage())
-		e.nextTouch = now.Add(min(authRetryDelay, e.id.ttl()/10))
+		e.nextKeepalive = now.Add(min(authRetryDelay, e.id.ttl()/10))
 		s.renewCredentials()
 	case r.GetCode() != kvoncev1.Code_OK:
-		e.nextTouch = now.Add(e.config.timing.rejected.Delay(20))
+		e.nextKeepalive = now.Add(e.config.timing.rejected.Delay(20))
 	default:
 		s.committedAt = now
 	}
@@ -317,7 +317,7 @@ func (e *engine) handleRegisterResponse(s *stream, c *call, r *kvoncev1.Response
 	case r.GetRegistered() != nil:
 		e.registered(c, r.GetRegistered())
 		e.finish(c, r, nil, 0)
-		e.endpoints.suggest(s.addr, e.incarnation)
+		e.endpoints.suggest(s.addr, e.clusterID)
 		e.retireAll(s)
 	case permanent || failsBecauseFull:
 		e.registrationFailed(c, r)
@@ -393,7 +393,7 @@ func (e *engine) drop(s *stream, now time.Time) {
 		s.identity.window.resetAcks()
 	}
 	for _, sent := range s.takeAll() {
-		if sent.kind != kindTouch && !sent.call.finished {
+		if sent.kind != kindKeepalive && !sent.call.finished {
 			sent.call.attempts.lose()
 			e.lose(sent.call, now)
 		}
@@ -431,15 +431,15 @@ func (e *engine) lose(c *call, now time.Time) {
 }
 
 // install makes s the current stream and lets queued retries be sent without further backoff.
-func (e *engine) install(s *stream, incarnation []byte) {
+func (e *engine) install(s *stream, clusterID []byte) {
 	e.stream = s
 	e.streams[s] = struct{}{}
 	e.hasConnected = true
 	e.connErr = nil
 	e.fatalRounds = 0
 	s.dial = e.dials
-	if e.incarnation == nil && len(incarnation) > 0 {
-		e.incarnation = incarnation
+	if e.clusterID == nil && len(clusterID) > 0 {
+		e.clusterID = clusterID
 	}
 	e.resends.clearBackoff()
 	e.retries.clearBackoff()

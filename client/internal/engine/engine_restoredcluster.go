@@ -21,11 +21,11 @@ func (*successorError) Error() string {
 // cluster still has the responses that were restored, but it applies no new requests under the old
 // registration.
 func (e *engine) follow(from *kvoncev1.Hello, w *kvoncev1.Welcome) {
-	if !bytes.Equal(from.GetIncarnation(), e.incarnation) {
+	if !bytes.Equal(from.GetIncarnation(), e.clusterID) {
 		return // The client has already switched, based on another node's response.
 	}
 	e.config.Log.Warn("cluster was restored or recovered; switching to the new cluster", "node", w.GetNodeId())
-	e.incarnation = w.GetIncarnation()
+	e.clusterID = w.GetIncarnation()
 	e.recorder.record(journal.Followed(w.GetIncarnation(), w.GetSuccession()))
 	if e.id != nil {
 		e.id.ended = true
@@ -36,7 +36,7 @@ func (e *engine) follow(from *kvoncev1.Hello, w *kvoncev1.Welcome) {
 // fromOldCluster reports whether an identity was registered with a cluster that has since been
 // replaced by the current cluster.
 func (e *engine) fromOldCluster(id *identity) bool {
-	return id != nil && e.incarnation != nil && !bytes.Equal(id.incarnation, e.incarnation)
+	return id != nil && e.clusterID != nil && !bytes.Equal(id.clusterID, e.clusterID)
 }
 
 // translateOldClusterError changes the response's code to WRONG_CLUSTER when a restored cluster has

@@ -27,7 +27,7 @@ func TestG1ClientFollowsARestoredCluster(t *testing.T) {
 		c := f.open()
 		require.NoError(t, put(testCtx(t), c, "before"))
 		errs := map[string]chan error{}
-		for key, behavior := range map[string]fake.Action{"ran": fake.LoseResponse, "lost": fake.Ignore, "refused": fake.Refuse(kvoncev1.Code_NOT_READY)} {
+		for key, behavior := range map[string]fake.Action{"ran": fake.LoseResponse, "lost": fake.Ignore, "refused": fake.Reject(kvoncev1.Code_NOT_READY)} {
 			f.SetScript(fake.Writes(fake.Always(behavior)))
 			errs[key] = make(chan error, 1)
 			go func() { errs[key] <- put(testCtx(t), c, key) }()
@@ -121,7 +121,7 @@ func TestG10AbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 		c := f.open(WithJournal(journalPath(t)), WithMaxUnresolved(1))
 		late := make(chan struct{})
 		f.SetScript(fake.Writes(func() fake.Action {
-			a := fake.Refuse(kvoncev1.Code_NOT_READY)
+			a := fake.Reject(kvoncev1.Code_NOT_READY)
 			a.Until = late
 			return a
 		}))
@@ -147,7 +147,7 @@ func TestPartlyAbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 		c := f.open()
 		late := make(chan struct{})
 		f.SetScript(fake.Writes(func() fake.Action {
-			a := fake.Refuse(kvoncev1.Code_NOT_READY)
+			a := fake.Reject(kvoncev1.Code_NOT_READY)
 			a.Until = late
 			return a
 		}))

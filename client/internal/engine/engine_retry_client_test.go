@@ -52,7 +52,7 @@ func TestRefusalsAreRetried(t *testing.T) {
 			var n atomic.Int32
 			f.SetScript(fake.Writes(func() fake.Action {
 				if n.Add(1) <= 3 {
-					return fake.Refuse(code)
+					return fake.Reject(code)
 				}
 				return fake.Serve
 			}))
@@ -84,7 +84,7 @@ func TestClientHonorsRetryAfter(t *testing.T) {
 	var first, second atomic.Int64
 	f.SetScript(fake.Writes(func() fake.Action {
 		if first.CompareAndSwap(0, time.Now().UnixNano()) {
-			a := fake.Refuse(kvoncev1.Code_BUSY)
+			a := fake.Reject(kvoncev1.Code_BUSY)
 			a.Response.RetryAfterMs = 120
 			return a
 		}
@@ -117,7 +117,7 @@ func TestNonRetryableRefusalEndsTheCall(t *testing.T) {
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_INVALID_ARGUMENT, kvoncev1.Code_REQUEST_TOO_LARGE, kvoncev1.Code_INVALID, kvoncev1.Code_WRONG_SECRET} {
 		t.Run(code.String(), func(t *testing.T) {
 			f := newFakeCluster(t, 1)
-			f.SetScript(fake.Writes(func() fake.Action { return fake.Refuse(code) }))
+			f.SetScript(fake.Writes(func() fake.Action { return fake.Reject(code) }))
 			_, err := f.open().Put(testCtx(t), "k", nil)
 			require.Equal(t, NotApplied, OutcomeOf(err), err)
 			require.Len(t, f.Requests(fake.IsWrite), 1)
@@ -127,7 +127,7 @@ func TestNonRetryableRefusalEndsTheCall(t *testing.T) {
 				if lost.CompareAndSwap(false, true) {
 					return fake.ApplyAndDisconnect
 				}
-				return fake.Refuse(code)
+				return fake.Reject(code)
 			}))
 			_, err = f.open().Put(testCtx(t), "k", nil)
 			require.Equal(t, Unknown, OutcomeOf(err), err)
@@ -182,8 +182,8 @@ func TestEveryCallReturnsWhenItsContextIsDone(t *testing.T) {
 		"all nodes are down":         {down: true},
 		"handshakes hang":            {silent: true},
 		"no registration":            {script: func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Ignore }},
-		"registration refused":       {script: func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Refuse(kvoncev1.Code_NOT_READY) }},
-		"requests are refused":       {script: func(_ *fake.Node, r *kvoncev1.Request) fake.Action { return registerOnly(r, refuseFor(time.Minute)) }},
+		"registration refused":       {script: func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Reject(kvoncev1.Code_NOT_READY) }},
+		"requests are refused":       {script: func(_ *fake.Node, r *kvoncev1.Request) fake.Action { return registerOnly(r, rejectFor(time.Minute)) }},
 		"responses are lost":         {script: func(_ *fake.Node, r *kvoncev1.Request) fake.Action { return registerOnly(r, fake.Ignore) }, sent: true},
 		"streams break at a request": {script: func(_ *fake.Node, r *kvoncev1.Request) fake.Action { return registerOnly(r, fake.Disconnect) }, sent: true},
 	}
@@ -219,9 +219,9 @@ func TestEveryCallReturnsWhenItsContextIsDone(t *testing.T) {
 	}
 }
 
-// refuseFor returns an action that refuses a request with a retry_after delay of d.
-func refuseFor(d time.Duration) fake.Action {
-	a := fake.Refuse(kvoncev1.Code_BUSY)
+// rejectFor returns an action that refuses a request with a retry_after delay of d.
+func rejectFor(d time.Duration) fake.Action {
+	a := fake.Reject(kvoncev1.Code_BUSY)
 	a.Response.RetryAfterMs = uint64(d.Milliseconds())
 	return a
 }
@@ -334,7 +334,7 @@ func TestIncrementsApplyOnceUnderFaults(t *testing.T) {
 		case 11:
 			return fake.ApplyAndDisconnect
 		case 17:
-			return fake.Refuse(kvoncev1.Code_NOT_LEADER)
+			return fake.Reject(kvoncev1.Code_NOT_LEADER)
 		}
 		return fake.Serve
 	})
@@ -375,10 +375,10 @@ func TestIdleClientSendsKeepalives(t *testing.T) {
 
 		time.Sleep(9 * time.Second)
 		synctest.Wait()
-		require.Empty(t, f.Requests(fake.IsTouch))
+		require.Empty(t, f.Requests(fake.IsKeepalive))
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		touches := f.Requests(fake.IsTouch)
+		touches := f.Requests(fake.IsKeepalive)
 		require.Len(t, touches, 1)
 		require.EqualValues(t, 2, touches[0].Request.GetTouch().GetProgress().GetFirstOutstanding())
 
@@ -387,12 +387,12 @@ func TestIdleClientSendsKeepalives(t *testing.T) {
 			require.NoError(t, err)
 			time.Sleep(5 * time.Second)
 		}
-		require.Len(t, f.Requests(fake.IsTouch), 1, "writes replace keepalives")
+		require.Len(t, f.Requests(fake.IsKeepalive), 1, "writes replace keepalives")
 
 		f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action { return fake.Ignore })
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, id, c.ClientID(), "only the cluster can expire a client")
-		require.Less(t, len(f.Requests(fake.IsTouch)), 600, "an unresponsive node must not be flooded with keepalives")
+		require.Less(t, len(f.Requests(fake.IsKeepalive)), 600, "an unresponsive node must not be flooded with keepalives")
 		f.SetScript(nil)
 		time.Sleep(10 * time.Second)
 		_, err = c.Put(testCtx(t), "k", nil)

@@ -59,12 +59,12 @@ type stream struct {
 	// client uses it that way. term is the highest Raft term in any response.
 	forwards, forwarding bool
 	term                 uint64
-	// touching reports that a keepalive is in flight, and probeTag is the tag of the last one that
+	// keepaliveInFlight reports that a keepalive is in flight, and probeTag is the tag of the last one that
 	// was a probe. See probeDue.
-	touching bool
-	probeTag uint64
-	// touchedAt is when the last keepalive was sent, and committedAt when one last succeeded.
-	touchedAt, committedAt time.Time
+	keepaliveInFlight bool
+	probeTag          uint64
+	// keepaliveSentAt is when the last keepalive was sent, and committedAt when one last succeeded.
+	keepaliveSentAt, committedAt time.Time
 	// retired reports that no more requests are sent on the stream, although responses may still
 	// arrive. retiredCh is closed when retired is set.
 	retired   bool
@@ -222,7 +222,7 @@ func (s *stream) probeDue() time.Time {
 	if s.writes == 0 {
 		return time.Time{}
 	}
-	return later(s.waitingSince.Add(probeDelay), s.touchedAt.Add(probeInterval))
+	return later(s.waitingSince.Add(probeDelay), s.keepaliveSentAt.Add(probeInterval))
 }
 
 // silence returns how long the node has shown no progress. A probe proves nothing about a read that

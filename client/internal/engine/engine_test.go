@@ -72,12 +72,12 @@ func (h *history) add() {
 // switches to the new cluster, as it would in a real handshake.
 func (h *history) connect() {
 	id, hello := h.engine.hello()
-	if len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(h.registry.Incarnation) {
-		h.engine.follow(hello, &kvoncev1.Welcome{Incarnation: h.registry.Incarnation, Succession: h.registry.Last})
+	if len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(h.registry.ClusterID) {
+		h.engine.follow(hello, &kvoncev1.Welcome{Incarnation: h.registry.ClusterID, Succession: h.registry.Last})
 		id, _ = h.engine.hello()
 	}
 	h.stream = newStream("a", "n", id)
-	h.engine.install(h.stream, h.registry.Incarnation)
+	h.engine.install(h.stream, h.registry.ClusterID)
 }
 
 func (h *history) send() {
@@ -128,7 +128,7 @@ func (h *history) deliver() {
 
 func (h *history) refuse() {
 	if c, ok := h.takeRequest(); ok {
-		r := fake.Refusal(rapid.SampledFrom([]kvoncev1.Code{kvoncev1.Code_NOT_LEADER, kvoncev1.Code_BUSY, kvoncev1.Code_TRANSFERRING,
+		r := fake.Rejection(rapid.SampledFrom([]kvoncev1.Code{kvoncev1.Code_NOT_LEADER, kvoncev1.Code_BUSY, kvoncev1.Code_TRANSFERRING,
 			kvoncev1.Code_INVALID_ARGUMENT}).Draw(h.t, "code"))
 		r.Tag = c.request.GetTag()
 		h.responses = append(h.responses, responseInTransit{c.stream, r})
@@ -329,7 +329,7 @@ func TestSenderDoesNotSpinWhenStreamIsFull(t *testing.T) {
 		require.Nil(t, e.add(newCommand(kindWrite, Command{Op: "put", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Put{Put: put}}})))
 	}
 	sent := e.collect(l, now)
-	busy := fake.Refusal(kvoncev1.Code_BUSY)
+	busy := fake.Rejection(kvoncev1.Code_BUSY)
 	busy.Tag = sent[0].GetTag()
 	e.receive(l, busy, now)
 	for len(sent) > 0 {
@@ -337,7 +337,7 @@ func TestSenderDoesNotSpinWhenStreamIsFull(t *testing.T) {
 	}
 	now = now.Add(time.Second)
 	for _, r := range e.collect(l, now) {
-		require.True(t, fake.IsTouch(r), "only a probe fits")
+		require.True(t, fake.IsKeepalive(r), "only a probe fits")
 	}
 	next := e.next(l)
 	require.True(t, next.IsZero() || next.After(now), "%v", next)

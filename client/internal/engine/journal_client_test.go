@@ -77,7 +77,7 @@ func TestLabeledCallReplaysWithoutReadPermission(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action {
 		if r.GetRead() != nil {
-			return fake.Refuse(kvoncev1.Code_NOT_ALLOWED)
+			return fake.Reject(kvoncev1.Code_NOT_ALLOWED)
 		}
 		return fake.Serve
 	})
@@ -300,7 +300,7 @@ func TestOutdatedJournalIsDetectedAfterClose(t *testing.T) {
 // A journal cannot be used with another cluster, and still works with its own cluster afterwards.
 func TestJournalIsRejectedByAnotherCluster(t *testing.T) {
 	f, other, path := newFakeCluster(t, 1), newFakeCluster(t, 1), journalPath(t)
-	other.Registry.Incarnation = []byte("fedcba9876543210")
+	other.Registry.ClusterID = []byte("fedcba9876543210")
 	c := f.open(WithJournal(path))
 	_, err := incr(testCtx(t), c, "done")
 	require.NoError(t, err)

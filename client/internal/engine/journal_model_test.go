@@ -131,7 +131,7 @@ func (h *durableHistory) find(label string) (journal.Entry, bool) {
 	}
 	known, err := h.journal.FindLatest(label, h.engine.recorder.take)
 	require.NoError(h.t, err)
-	if known.Answer != nil {
+	if known.Response != nil {
 		h.checkResponse(label, known)
 	} else {
 		require.Nil(h.t, h.labels[label], "the response for %s was lost", label)
@@ -143,7 +143,7 @@ func (h *durableHistory) find(label string) (journal.Entry, bool) {
 // submitLabeled is a non-blocking version of Client.labeled.
 func (h *durableHistory) submitLabeled(label string, delta int64) {
 	known, ok := h.find(label)
-	if !ok || known.Answer != nil {
+	if !ok || known.Response != nil {
 		return
 	}
 	h.labels[label] = nil
@@ -161,7 +161,7 @@ func (h *durableHistory) recall(label string) bool {
 		return false
 	}
 	known, ok := h.find(label)
-	if ok && known.Answer == nil {
+	if ok && known.Response == nil {
 		h.unused[label] = true
 	}
 	return ok
@@ -176,7 +176,7 @@ func (h *durableHistory) inUse(label string) bool {
 // checkResponse verifies a journaled response against what the registry applied, and against the
 // first response for the label (G1, G3, G4).
 func (h *durableHistory) checkResponse(label string, known journal.Entry) {
-	response := known.Answer
+	response := known.Response
 	switch response.GetOutcome() {
 	case kvoncev1.Outcome_APPLIED:
 		require.Equal(h.t, 1, h.registry.Effects[known.Command.String()], "%s", response)

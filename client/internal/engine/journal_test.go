@@ -32,7 +32,7 @@ func TestLabelsExpireByClusterTime(t *testing.T) {
 		decide("b")
 		known, err := j.Find("a")
 		require.NoError(t, err)
-		require.NotNil(t, known.Answer)
+		require.NotNil(t, known.Response)
 		require.NoError(t, j.Close())
 	})
 }

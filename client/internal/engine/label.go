@@ -38,7 +38,7 @@ func (d *Driver) CheckUnused(ctx context.Context, op, label string) error {
 	if err != nil {
 		return err
 	}
-	if entry.Answer != nil {
+	if entry.Response != nil {
 		return x.labelUsed()
 	}
 	return nil
@@ -118,12 +118,12 @@ func (d *Driver) replayOrRun(ctx context.Context, x *call) (Result, error) {
 		return Result{}, err
 	}
 	switch fences, same := x.repeats(entry.Command); {
-	case entry.Answer == nil: // No command with this label has run, and none can.
+	case entry.Response == nil: // No command with this label has run, and none can.
 	case !same:
 		return Result{}, x.labelUsed()
 	case !x.hasNewFence(entry):
 		x.fences = fences
-		return d.replay(ctx, x, entry.Answer)
+		return d.replay(ctx, x, entry.Response)
 	}
 	result, err := Write{driver: d, call: x}.Run(ctx)
 	var outdated *Error
@@ -252,8 +252,8 @@ func (d *Driver) replay(ctx context.Context, x *call, response *kvoncev1.Respons
 	if err != nil {
 		return Result{}, err
 	}
-	if entry.Answer != nil { // The response is nil if the label was removed in the meantime.
-		response = entry.Answer
+	if entry.Response != nil { // The response is nil if the label was removed in the meantime.
+		response = entry.Response
 	}
 	response.Replayed = true
 	if classify(response) == appliedWithResponse {

@@ -40,6 +40,6 @@ func sameOp(a, b *kvoncev1.Op) bool {
 // hasNewFence reports whether c repeats a command that was rejected only because of its lock, and
 // has a different fence. Such a command has definitely not run, so c may be sent in its place.
 func (c *call) hasNewFence(earlier journal.Entry) bool {
-	return earlier.Answer.GetCode() == kvoncev1.Code_LOCK_LOST && classify(earlier.Answer) == failed &&
+	return earlier.Response.GetCode() == kvoncev1.Code_LOCK_LOST && classify(earlier.Response) == failed &&
 		!proto.Equal(earlier.Command, c.command)
 }

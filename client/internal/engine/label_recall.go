@@ -29,11 +29,11 @@ func (d *Driver) Recall(ctx context.Context, label string) (result Result, found
 	if err != nil {
 		return Result{}, true, err
 	}
-	if entry.Answer == nil {
+	if entry.Response == nil {
 		return Result{}, false, nil
 	}
 	x.inferMethod(entry.Command)
-	result, err = d.replay(ctx, x, entry.Answer)
+	result, err = d.replay(ctx, x, entry.Response)
 	if failure, ok := errors.AsType[*Error](err); ok && len(entry.Command.GetTxn().GetCompares()) > 0 {
 		err = withUnknownCondition(failure)
 	}

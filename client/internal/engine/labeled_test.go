@@ -115,7 +115,7 @@ func TestJournalResumesAfterARestoredClusterRejectsItsProbe(t *testing.T) {
 		require.NoError(t, err1(incr(testCtx(t), c, "a")))
 		crash(t, c)
 		f.Registry.RestoreAs(successor)
-		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Refuse(kvoncev1.Code_NOT_READY) })
+		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Reject(kvoncev1.Code_NOT_READY) })
 		c = f.open(WithJournal(path))
 		require.Eventually(t, func() bool { return len(f.Requests(fake.IsCancel)) > 0 }, testTimeout, time.Millisecond)
 		synctest.Wait()

@@ -28,9 +28,9 @@ type Lifetime struct {
 	context.Context
 	cancel context.CancelCauseFunc
 	code   Code // error code of the cancellation cause
-	// incarnation identifies the cluster of the registration.
-	incarnation []byte
-	duration    time.Duration
+	// clusterID identifies the cluster of the registration.
+	clusterID []byte
+	duration  time.Duration
 
 	mu       sync.Mutex
 	deadline time.Time
@@ -38,7 +38,7 @@ type Lifetime struct {
 }
 
 func newLifetime(id *identity, code Code) *Lifetime {
-	l := &Lifetime{code: code, incarnation: id.incarnation, duration: SafeDuration(id.ttl())}
+	l := &Lifetime{code: code, clusterID: id.clusterID, duration: SafeDuration(id.ttl())}
 	l.Context, l.cancel = context.WithCancelCause(context.Background())
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,7 +86,7 @@ func (l *Lifetime) Check() {
 }
 
 // ClusterID returns the ID of the registration's cluster.
-func (l *Lifetime) ClusterID() []byte { return l.incarnation }
+func (l *Lifetime) ClusterID() []byte { return l.clusterID }
 
 // ValidUntil returns the time at which the lifetime ends, unless it is extended.
 func (l *Lifetime) ValidUntil() time.Time {

@@ -116,13 +116,13 @@ func (d *Driver) dialLeader(ctx context.Context) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// isOtherCluster reports whether a node's incarnation (cluster ID) differs from the client's. If
+// isOtherCluster reports whether a node's cluster ID differs from the client's. If
 // so, it also makes the connection manager verify which cluster the endpoints belong to.
-func (d *Driver) isOtherCluster(incarnation []byte) bool {
+func (d *Driver) isOtherCluster(clusterID []byte) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	own := d.engine.incarnation
-	foreign := len(own) > 0 && len(incarnation) > 0 && !bytes.Equal(own, incarnation)
+	own := d.engine.clusterID
+	foreign := len(own) > 0 && len(clusterID) > 0 && !bytes.Equal(own, clusterID)
 	if foreign {
 		d.engine.verifyCluster = true
 		d.wakeLocked()

@@ -115,7 +115,7 @@ func TestRecallReportsAWriteThatARestoreMayHaveLostAsUnknown(t *testing.T) {
 func TestRecallRejectsAnotherCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, other, path := newFakeCluster(t, 1), newFakeCluster(t, 1), journalPath(t)
-		other.Registry.Incarnation = []byte(successor)
+		other.Registry.ClusterID = []byte(successor)
 		c := f.open(WithJournal(path))
 		require.NoError(t, err1(incr(testCtx(t), c, "a")))
 		crash(t, c)

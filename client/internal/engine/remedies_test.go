@@ -21,7 +21,7 @@ func TestRemedyIsRepeatedWhileItsOutcomeIsUnknown(t *testing.T) {
 		require.Equal(t, Unknown, OutcomeOf(err), err)
 		require.Greater(t, len(f.Requests(fake.IsUnregistered)), 1)
 
-		actions := []fake.Action{fake.Disconnect, fake.Refuse(kvoncev1.Code_NOT_ALLOWED)}
+		actions := []fake.Action{fake.Disconnect, fake.Reject(kvoncev1.Code_NOT_ALLOWED)}
 		f.SetScript(func(*fake.Node, *kvoncev1.Request) (next fake.Action) {
 			if next = actions[0]; len(actions) > 1 {
 				actions = actions[1:]

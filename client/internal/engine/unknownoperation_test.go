@@ -16,11 +16,11 @@ import (
 // The lost attempt cannot have run, but only the log can confirm that it never will.
 func TestUnknownOperationAfterALostAttemptLeavesItsLabelFree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ofOldNode := fake.Refuse(kvoncev1.Code_INVALID_ARGUMENT)
+		ofOldNode := fake.Reject(kvoncev1.Code_INVALID_ARGUMENT)
 		ofOldNode.Response.Message = "then_ops[0] is of an unknown kind"
 		f := newFakeCluster(t, 1)
 		c := f.open(WithJournal(journalPath(t)))
-		for label, rejection := range map[string]fake.Action{"hold": fake.Refuse(kvoncev1.Code_UNKNOWN_COMMAND), "old": ofOldNode} {
+		for label, rejection := range map[string]fake.Action{"hold": fake.Reject(kvoncev1.Code_UNKNOWN_COMMAND), "old": ofOldNode} {
 			var attempts atomic.Int64
 			f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action {
 				if !fake.IsWrite(r) && !fake.IsCancel(r) {

@@ -64,9 +64,9 @@ func TestWriteIsNotAppliedIfAllAttemptsWereRefused(t *testing.T) {
 		var attempts atomic.Int32
 		f.SetScript(fake.Writes(func() fake.Action {
 			if attempts.Add(1) < 3 {
-				return fake.Refuse(kvoncev1.Code_BUSY)
+				return fake.Reject(kvoncev1.Code_BUSY)
 			}
-			return refuseFor(time.Minute)
+			return rejectFor(time.Minute)
 		}))
 		c := f.open()
 		err := put(within(t, 200*time.Millisecond), c, "a")
@@ -94,7 +94,7 @@ func TestG4LostAttemptMakesOutcomeUnknown(t *testing.T) {
 			if attempts++; attempts == 1 {
 				return fake.ApplyAndDisconnect
 			}
-			return fake.Refuse(kvoncev1.Code_BUSY)
+			return fake.Reject(kvoncev1.Code_BUSY)
 		}))
 		c := f.open()
 		u := requireUnknown(t, putting(c, "a"))
@@ -145,7 +145,7 @@ func TestCancelMakesTheOutcomeFinal(t *testing.T) {
 					return fake.Ignore
 				case fake.IsCancel(r):
 					if n++; n < 5 {
-						return []fake.Action{fake.Disconnect, fake.Refuse(kvoncev1.Code_BUSY), fake.ApplyAndDisconnect, fake.Refuse(kvoncev1.Code_NOT_LEADER)}[n-1]
+						return []fake.Action{fake.Disconnect, fake.Reject(kvoncev1.Code_BUSY), fake.ApplyAndDisconnect, fake.Reject(kvoncev1.Code_NOT_LEADER)}[n-1]
 					}
 				}
 				return fake.Serve

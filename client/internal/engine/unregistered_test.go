@@ -48,11 +48,11 @@ func TestUnregisteredWriteIsAppliedAtMostOnce(t *testing.T) {
 func TestUnregisteredWriteIsRetriedAfterRefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, 1)
-		f.SetScript(fake.Once(fake.IsUnregistered, func() fake.Action { return fake.Refuse(kvoncev1.Code_BUSY) }))
+		f.SetScript(fake.Once(fake.IsUnregistered, func() fake.Action { return fake.Reject(kvoncev1.Code_BUSY) }))
 		_, err := f.open().Unregistered().Put(testCtx(t), "k", nil)
 		require.NoError(t, err)
 
-		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return refuseFor(time.Minute) })
+		f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return rejectFor(time.Minute) })
 		_, err = f.open().Unregistered().Put(within(t, 50*time.Millisecond), "k", nil)
 		require.Equal(t, NotApplied, OutcomeOf(err), err)
 		require.ErrorIs(t, err, context.DeadlineExceeded)

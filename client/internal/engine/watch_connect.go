@@ -24,7 +24,7 @@ const maxHistoryRounds = 5
 type watchRound struct {
 	// final is a failure that would be the same on every node.
 	final error
-	// successor is the incarnation of a restored cluster that replaces the watched cluster.
+	// successor is the ID of a restored cluster that replaces the watched cluster.
 	successor string
 	// unusable is the failure of a node that can never serve this watch.
 	unusable error

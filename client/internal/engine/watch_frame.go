@@ -16,12 +16,12 @@ import (
 // watchFrame is a kvoncev1.WatchResponse that is decoded straight into events. The generated
 // decoder would allocate three more objects per event, for every watcher.
 type watchFrame struct {
-	welcome     *kvoncev1.Welcome
-	incarnation string
-	events      []event
-	revision    uint64
-	partial     bool
-	failure     *kvoncev1.Response
+	welcome   *kvoncev1.Welcome
+	clusterID string
+	events    []event
+	revision  uint64
+	partial   bool
+	failure   *kvoncev1.Response
 }
 
 // watchCodec decodes every message into a *watchFrame.
@@ -58,7 +58,7 @@ func (f *watchFrame) decode(data []byte) error {
 			f.welcome = &kvoncev1.Welcome{}
 			r.err = proto.Unmarshal(r.bytes, f.welcome)
 		case 2:
-			f.incarnation = string(r.bytes)
+			f.clusterID = string(r.bytes)
 		case 3:
 			f.events = append(f.events, event{})
 			r.err = decodeEvent(r.bytes, &f.events[len(f.events)-1])

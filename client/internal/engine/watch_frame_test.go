@@ -31,7 +31,7 @@ func TestWatchFrameDecodesLikeTheGeneratedCode(t *testing.T) {
 	clear(data)
 	require.Equal(t, []event{{1, convert.KeyValue(kv)}, {Type: 2}, {Type: 3}}, f.events)
 	require.Equal(t, []any{"n1", "id", uint64(300), true, "m"},
-		[]any{f.welcome.NodeId, f.incarnation, f.revision, f.partial, f.failure.Message})
+		[]any{f.welcome.NodeId, f.clusterID, f.revision, f.partial, f.failure.Message})
 
 	require.NoError(t, f.decode(nil))
 	require.Zero(t, f)

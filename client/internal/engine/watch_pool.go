@@ -34,8 +34,8 @@ type watchPool struct {
 	mu sync.Mutex
 	// probed holds the streams that move to another node if their connection fails a probe.
 	probed map[*watchStream]struct{}
-	// successors maps each incarnation to the incarnation that replaced it. The key "" maps to the
-	// first incarnation seen.
+	// successors maps each cluster ID to the cluster ID that replaced it. The key "" maps to the
+	// first cluster ID seen.
 	successors map[string]string
 }
 
@@ -72,7 +72,7 @@ func (p *watchPool) needsNewCertificate(err error) bool {
 	return errors.Is(err, errUnauthenticated) && tls != nil && tls.GetClientCertificate != nil
 }
 
-// cluster returns the incarnation that a new watch expects, or "" if the client knows none.
+// cluster returns the cluster ID that a new watch expects, or "" if the client knows none.
 func (p *watchPool) cluster() string {
 	cluster := string(p.driver.ClusterID())
 	p.mu.Lock()

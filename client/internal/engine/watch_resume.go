@@ -28,7 +28,7 @@ type watcher struct {
 	// lostNode reports that the last stream ended for a reason other than its credentials.
 	lostNode bool
 
-	// cluster is the incarnation that the revision field refers to, or "" if any cluster is
+	// cluster is the cluster ID that the revision field refers to, or "" if any cluster is
 	// acceptable.
 	cluster string
 	// mode and revision specify where the next stream starts. They change only after the consumer

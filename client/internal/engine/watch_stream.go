@@ -93,7 +93,7 @@ func (s *watchStream) handshake(ctx context.Context, r *kvoncev1.WatchRequest, t
 func (s *watchStream) awaitStart(timeout time.Duration) error {
 	f, err := s.receive(timeout)
 	if err == nil {
-		s.cluster, s.revision = f.incarnation, f.revision
+		s.cluster, s.revision = f.clusterID, f.revision
 	}
 	return err
 }

@@ -41,8 +41,8 @@ func RespondWith(code kvoncev1.Code, o kvoncev1.Outcome) Action {
 	return Action{Response: &kvoncev1.Response{Code: code, Outcome: o, Message: "said by the script"}}
 }
 
-// Refuse returns an action that rejects a request.
-func Refuse(code kvoncev1.Code) Action { return Action{Response: Refusal(code)} }
+// Reject returns an action that rejects a request.
+func Reject(code kvoncev1.Code) Action { return Action{Response: Rejection(code)} }
 
 // Script chooses a fake node's action for each request.
 type Script func(n *Node, r *kvoncev1.Request) Action
@@ -221,7 +221,7 @@ func (f *Cluster) decide(n *Node, client uint64, r *kvoncev1.Request) Action {
 
 // NotLeader returns an action that redirects to the leader.
 func (f *Cluster) NotLeader() Action {
-	a := Refuse(kvoncev1.Code_NOT_LEADER)
+	a := Reject(kvoncev1.Code_NOT_LEADER)
 	a.Response.Leader = f.leaderHint()
 	return a
 }
@@ -259,24 +259,24 @@ func (n *Node) welcome(hello *kvoncev1.Hello) *kvoncev1.Welcome {
 	silent, wrong := n.Silent, n.Wrong
 	n.mu.Unlock()
 	n.cluster.Registry.Mu.Lock()
-	incarnation := slices.Clone(n.cluster.Registry.Incarnation)
+	clusterID := slices.Clone(n.cluster.Registry.ClusterID)
 	replaced, last := n.cluster.Registry.replaced, n.cluster.Registry.Last
 	n.cluster.Registry.Mu.Unlock()
 	if wrong {
-		incarnation = []byte("another  cluster")
+		clusterID = []byte("another  cluster")
 	}
 	switch {
 	case silent:
 		return nil
-	case n.Copied.Load() && string(hello.GetIncarnation()) == string(incarnation):
+	case n.Copied.Load() && string(hello.GetIncarnation()) == string(clusterID):
 		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: []byte("a restored  copy"),
 			Succession: &kvoncev1.Succession{}, Leader: n.cluster.leaderHint()}
 	case !wrong && len(replaced) > 0 && string(hello.GetIncarnation()) == string(replaced):
-		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: incarnation, Succession: last, Leader: n.cluster.leaderHint()}
-	case len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(incarnation):
-		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: incarnation}
+		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: clusterID, Succession: last, Leader: n.cluster.leaderHint()}
+	case len(hello.GetIncarnation()) > 0 && string(hello.GetIncarnation()) != string(clusterID):
+		return &kvoncev1.Welcome{Code: kvoncev1.Code_WRONG_CLUSTER, Incarnation: clusterID}
 	}
-	return &kvoncev1.Welcome{Code: kvoncev1.Code_OK, Incarnation: incarnation, NodeId: n.ID, Leader: n.cluster.leaderHint(),
+	return &kvoncev1.Welcome{Code: kvoncev1.Code_OK, Incarnation: clusterID, NodeId: n.ID, Leader: n.cluster.leaderHint(),
 		Forwards: n.OffersForwarding}
 }
 

@@ -18,8 +18,8 @@ import (
 // keys. It is as strict as the real registry.
 type Registry struct {
 	Mu              sync.Mutex
-	Incarnation     []byte
-	replaced        []byte // incarnation of the cluster that this one replaced
+	ClusterID       []byte
+	replaced        []byte // ID of the cluster that this one replaced
 	Last            *kvoncev1.Succession
 	Window          uint64
 	ResponseQuota   int
@@ -63,14 +63,14 @@ type storedResponse struct {
 // NewRegistry returns a registry without clients.
 func NewRegistry() *Registry {
 	return &Registry{
-		Incarnation: []byte("0123456789abcdef"), Window: 1024, ResponseQuota: 8 << 20, TtlMs: 300_000, MaxClients: 1000,
+		ClusterID: []byte("0123456789abcdef"), Window: 1024, ResponseQuota: 8 << 20, TtlMs: 300_000, MaxClients: 1000,
 		Keys: map[string][]byte{}, Clients: map[uint64]*Client{}, Tombstones: map[uint64]*Client{},
 		ran: map[fakeRequest]int{}, Effects: map[string]int{}, Messages: map[string]*kvoncev1.Response{},
 	}
 }
 
-// Refusal returns the response to a rejected request.
-func Refusal(code kvoncev1.Code) *kvoncev1.Response {
+// Rejection returns the response to a rejected request.
+func Rejection(code kvoncev1.Code) *kvoncev1.Response {
 	return &kvoncev1.Response{Code: code, Outcome: kvoncev1.Outcome_REFUSED, Message: "refused by the script"}
 }
 
@@ -102,7 +102,7 @@ func (g *Registry) decide(id uint64, verifier string, r *kvoncev1.Request) *kvon
 	case *kvoncev1.Request_Read:
 		return g.read(k.Read)
 	}
-	return Refusal(kvoncev1.Code_INVALID_ARGUMENT)
+	return Rejection(kvoncev1.Code_INVALID_ARGUMENT)
 }
 
 func (g *Registry) decided(code kvoncev1.Code, o kvoncev1.Outcome) *kvoncev1.Response {
@@ -114,7 +114,7 @@ func (g *Registry) decided(code kvoncev1.Code, o kvoncev1.Outcome) *kvoncev1.Res
 func (g *Registry) find(id uint64, verifier string, seq uint64) (*Client, *kvoncev1.Response) {
 	if c, ok := g.Clients[id]; ok {
 		if c.verifier != verifier {
-			return nil, Refusal(kvoncev1.Code_WRONG_SECRET)
+			return nil, Rejection(kvoncev1.Code_WRONG_SECRET)
 		}
 		return c, nil
 	}
@@ -123,7 +123,7 @@ func (g *Registry) find(id uint64, verifier string, seq uint64) (*Client, *kvonc
 	case !ok:
 		return nil, g.decided(kvoncev1.Code_UNKNOWN_CLIENT, kvoncev1.Outcome_UNKNOWN)
 	case t.verifier != verifier:
-		return nil, Refusal(kvoncev1.Code_WRONG_SECRET)
+		return nil, Rejection(kvoncev1.Code_WRONG_SECRET)
 	case t.inherited && seq < t.First:
 		return nil, g.decided(kvoncev1.Code_STALE_SEQUENCE, kvoncev1.Outcome_UNKNOWN)
 	case t.inherited && t.Responses[seq] != nil:
@@ -139,7 +139,7 @@ func (g *Registry) find(id uint64, verifier string, seq uint64) (*Client, *kvonc
 
 func (g *Registry) request(id uint64, verifier string, seq uint64, p *kvoncev1.Progress, salt []byte, cmd *kvoncev1.Command, cancel bool) *kvoncev1.Response {
 	if seq == 0 || p.GetFirstOutstanding() == 0 || p.GetFirstOutstanding() > seq {
-		return Refusal(kvoncev1.Code_INVALID)
+		return Rejection(kvoncev1.Code_INVALID)
 	}
 	c, rejection := g.find(id, verifier, seq)
 	if rejection != nil {
@@ -154,17 +154,17 @@ func (g *Registry) request(id uint64, verifier string, seq uint64, p *kvoncev1.P
 	case a != nil:
 		return a.replay(fingerprint)
 	case seq-c.First >= g.Window:
-		return Refusal(kvoncev1.Code_WINDOW_EXCEEDED)
+		return Rejection(kvoncev1.Code_WINDOW_EXCEEDED)
 	case cancel:
 		out := g.decided(kvoncev1.Code_CANCELLED, kvoncev1.Outcome_NOT_APPLIED)
 		c.Responses[seq] = &storedResponse{fingerprint, out, false}
 		return proto.CloneOf(out)
 	case c.ordered && seq != c.next():
-		out := Refusal(kvoncev1.Code_OUT_OF_ORDER)
+		out := Rejection(kvoncev1.Code_OUT_OF_ORDER)
 		out.ExpectedSequence = c.next()
 		return out
 	case seq != c.First && c.bytes()+storedOverhead > g.ResponseQuota:
-		return Refusal(kvoncev1.Code_ANSWERS_FULL)
+		return Rejection(kvoncev1.Code_ANSWERS_FULL)
 	}
 	g.ran[fakeRequest{id, seq}]++
 	out := g.run(cmd)
@@ -236,13 +236,13 @@ func (g *Registry) register(r *kvoncev1.Register) *kvoncev1.Response {
 	for _, c := range g.Clients {
 		if c.verifier == string(r.GetVerifier()) {
 			if c.sent || c.name != r.GetName() {
-				return Refusal(kvoncev1.Code_VERIFIER_USED)
+				return Rejection(kvoncev1.Code_VERIFIER_USED)
 			}
 			return g.registration(c)
 		}
 	}
 	if len(g.Clients) >= g.MaxClients {
-		out := Refusal(kvoncev1.Code_CLIENTS_FULL)
+		out := Rejection(kvoncev1.Code_CLIENTS_FULL)
 		out.RetryAfterMs = 20
 		return out
 	}
@@ -256,7 +256,7 @@ func (g *Registry) register(r *kvoncev1.Register) *kvoncev1.Response {
 func (g *Registry) registration(c *Client) *kvoncev1.Response {
 	out := g.decided(kvoncev1.Code_OK, kvoncev1.Outcome_APPLIED)
 	out.Result = &kvoncev1.Response_Registered{Registered: &kvoncev1.Registered{ClientId: c.id, TtlMs: g.TtlMs,
-		Window: g.Window, Ordered: c.ordered, Incarnation: g.Incarnation}}
+		Window: g.Window, Ordered: c.ordered, Incarnation: g.ClusterID}}
 	return out
 }
 
@@ -284,16 +284,16 @@ func (g *Registry) Expire() {
 	clear(g.Clients)
 }
 
-// RestoreAs simulates a restore: a cluster with a new incarnation replaces this one and keeps all
+// RestoreAs simulates a restore: a cluster with a new ID replaces this one and keeps all
 // of its data.
-func (g *Registry) RestoreAs(incarnation string) {
+func (g *Registry) RestoreAs(clusterID string) {
 	g.Expire()
 	g.Mu.Lock()
 	defer g.Mu.Unlock()
 	for _, t := range g.Tombstones {
 		t.inherited = true
 	}
-	g.replaced, g.Incarnation, g.Last = g.Incarnation, []byte(incarnation), &kvoncev1.Succession{LastIndex: g.Index, LastTerm: 1}
+	g.replaced, g.ClusterID, g.Last = g.ClusterID, []byte(clusterID), &kvoncev1.Succession{LastIndex: g.Index, LastTerm: 1}
 }
 
 // Wipe deletes all clients and tombstones.
@@ -422,11 +422,11 @@ func (g *Registry) process(m *kvoncev1.InboxCall) *kvoncev1.Response {
 	return out
 }
 
-// SetIncarnation changes the cluster's incarnation and returns the previous one.
-func (g *Registry) SetIncarnation(incarnation []byte) (previous []byte) {
+// SetClusterID changes the cluster's ID and returns the previous one.
+func (g *Registry) SetClusterID(clusterID []byte) (previous []byte) {
 	g.Mu.Lock()
 	defer g.Mu.Unlock()
-	previous, g.Incarnation = g.Incarnation, incarnation
+	previous, g.ClusterID = g.ClusterID, clusterID
 	return previous
 }
 

@@ -49,8 +49,8 @@ func Writes(a func() Action) Script {
 // Always adapts a fixed action for Once and Writes.
 func Always(a Action) func() Action { return func() Action { return a } }
 
-// IsTouch matches keepalives.
-func IsTouch(r *kvoncev1.Request) bool { return r.GetTouch() != nil }
+// IsKeepalive matches keepalives.
+func IsKeepalive(r *kvoncev1.Request) bool { return r.GetTouch() != nil }
 
 // IsCancel matches cancellations.
 func IsCancel(r *kvoncev1.Request) bool { return r.GetCancel() != nil }

@@ -29,7 +29,7 @@ func Registering(secret []byte) Change {
 func Registered(r *kvoncev1.Registered) Change {
 	return func(tx *bbolt.Tx) error {
 		b := tx.Bucket(clientBucket)
-		return errors.Join(b.Put(incarnationKey, r.GetIncarnation()), putMessage(b, registeredKey, r))
+		return errors.Join(b.Put(clusterIDKey, r.GetIncarnation()), putMessage(b, registeredKey, r))
 	}
 }
 
@@ -48,7 +48,7 @@ func Followed(cluster []byte, last *kvoncev1.Succession) Change {
 		for label, at := range lost {
 			err = errors.Join(err, tx.Bucket(responseBucket).Put([]byte(label), append(at, unknown...)))
 		}
-		return errors.Join(err, tx.Bucket(clientBucket).Put(incarnationKey, cluster))
+		return errors.Join(err, tx.Bucket(clientBucket).Put(clusterIDKey, cluster))
 	}
 }
 

@@ -37,14 +37,14 @@ var (
 	responseBucket = []byte("answers")  // label -> cluster time and response, if any
 	ageBucket      = []byte("ages")     // age index: cluster time and label, oldest first
 	formatKey      = []byte("format")
-	incarnationKey = []byte("incarnation")
+	clusterIDKey   = []byte("incarnation")
 	secretKey      = []byte("secret")
 	registeredKey  = []byte("registered")
 	nextKey        = []byte("next")
 	outdatedKey    = []byte("outdated")
 
 	buckets    = [][]byte{clientBucket, requestBucket, commandBucket, responseBucket, ageBucket}
-	clientKeys = [][]byte{formatKey, incarnationKey, secretKey, registeredKey, nextKey, outdatedKey}
+	clientKeys = [][]byte{formatKey, clusterIDKey, secretKey, registeredKey, nextKey, outdatedKey}
 )
 
 // Journal is an open journal file. It is safe for concurrent use.

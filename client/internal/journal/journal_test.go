@@ -50,7 +50,7 @@ func TestLoadReturnsStateAfterReopening(t *testing.T) {
 	s, err := j.Load()
 	require.NoError(t, err)
 	require.Equal(t, "secret", string(s.Secret))
-	require.Equal(t, "cluster", string(s.Incarnation))
+	require.Equal(t, "cluster", string(s.ClusterID))
 	require.True(t, proto.Equal(registered, s.Registered))
 	require.EqualValues(t, 301, s.Next)
 	require.Len(t, s.Requests, 2)
@@ -62,7 +62,7 @@ func TestLoadReturnsStateAfterReopening(t *testing.T) {
 	j.write(t, Resolved(1, "", nil, 0), Resolved(2, "label", nil, 0), Ended())
 	s, err = j.Load()
 	require.NoError(t, err)
-	require.Equal(t, &State{Incarnation: []byte("cluster"), Next: 1}, s, "the journal must remain bound to its cluster")
+	require.Equal(t, &State{ClusterID: []byte("cluster"), Next: 1}, s, "the journal must remain bound to its cluster")
 }
 
 // A label is kept until Retention has passed since its command was resolved, or until Forget
@@ -77,8 +77,8 @@ func TestLabelExpiresAfterRetention(t *testing.T) {
 	known := func(label string) bool {
 		e, err := j.Find(label)
 		require.NoError(t, err)
-		require.Equal(t, e.Command != nil, e.Answer != nil)
-		require.True(t, e.Answer == nil || proto.Equal(response, e.Answer))
+		require.Equal(t, e.Command != nil, e.Response != nil)
+		require.True(t, e.Response == nil || proto.Equal(response, e.Response))
 		return e.Command != nil
 	}
 	resolve(1, "old")
@@ -106,7 +106,7 @@ func TestLabelResolvedTwiceExpiresAfterLastResolution(t *testing.T) {
 	known := func(label string) bool {
 		e, err := j.Find(label)
 		require.NoError(t, err)
-		return e.Answer != nil
+		return e.Response != nil
 	}
 	j.write(t, Sent("a", write(1, "a")), Resolved(1, "a", nil, 1000), Resolved(1, "a", nil, 2000))
 	j.write(t, Sent("a", write(2, "a")), Resolved(2, "a", response, week))

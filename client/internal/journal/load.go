@@ -11,9 +11,9 @@ import (
 
 // State is the client state that the previous process left in the journal.
 type State struct {
-	// Incarnation identifies the cluster that the journal belongs to. It is nil before the first
+	// ClusterID identifies the cluster that the journal belongs to. It is nil before the first
 	// registration.
-	Incarnation []byte
+	ClusterID []byte
 	// Secret is the secret of the registered client, or of a registration request that got no
 	// response. It is nil if neither exists.
 	Secret []byte
@@ -39,9 +39,9 @@ type Request struct {
 type Entry struct {
 	// Command is the labeled command, or nil if the label is unknown.
 	Command *kvoncev1.Command
-	// Answer is the command's response. It is nil if the command is unresolved, or if the command
+	// Response is the command's response. It is nil if the command is unresolved, or if the command
 	// never ran and never will.
-	Answer *kvoncev1.Response
+	Response *kvoncev1.Response
 }
 
 // Load returns the client state stored in the journal.
@@ -49,7 +49,7 @@ func (j *Journal) Load() (*State, error) {
 	s := &State{}
 	return s, j.db.View(func(tx *bbolt.Tx) error {
 		b := tx.Bucket(clientBucket)
-		s.Incarnation, s.Secret = slices.Clone(b.Get(incarnationKey)), slices.Clone(b.Get(secretKey))
+		s.ClusterID, s.Secret = slices.Clone(b.Get(clusterIDKey)), slices.Clone(b.Get(secretKey))
 		s.Next, s.Outdated = max(decodeUint64(b.Get(nextKey)), 1), string(b.Get(outdatedKey))
 		if r := b.Get(registeredKey); r != nil {
 			s.Registered = &kvoncev1.Registered{}
@@ -118,12 +118,12 @@ func find(tx *bbolt.Tx, label string) (e Entry, err error) {
 		if e.Command == nil {
 			return e, corruptf("label %q has lost its command", label)
 		}
-		e.Answer = &kvoncev1.Response{}
-		if err := proto.Unmarshal(b[8:], e.Answer); err != nil {
+		e.Response = &kvoncev1.Response{}
+		if err := proto.Unmarshal(b[8:], e.Response); err != nil {
 			return e, corruptf("decode response for label %q: %w", label, err)
 		}
 	case e.Command != nil && decodeUint64(b) == orphanTime:
-		e.Answer = &kvoncev1.Response{Code: kvoncev1.Code_UNKNOWN_CLIENT, Outcome: kvoncev1.Outcome_UNKNOWN,
+		e.Response = &kvoncev1.Response{Code: kvoncev1.Code_UNKNOWN_CLIENT, Outcome: kvoncev1.Outcome_UNKNOWN,
 			Message: "the client that sent the write ended before it learned the outcome"}
 	}
 	return e, nil

@@ -94,7 +94,7 @@ func TestCorruptJournalIsRejectedOrComplete(t *testing.T) {
 				require.ErrorContains(t, err, "has lost its command", what)
 				continue
 			}
-			require.Equal(t, seq, e.Answer.GetIndex(), what)
+			require.Equal(t, seq, e.Response.GetIndex(), what)
 			require.NotNil(t, e.Command, what)
 			changes = append(changes, Forget(orderLabel(seq)))
 		}
@@ -166,8 +166,8 @@ func TestRequestOfAnEndedRegistrationIsNotCorruption(t *testing.T) {
 			require.NoError(t, j.Close())
 			e, err := open(t, path).Find(label)
 			require.NoError(t, err)
-			require.Equal(t, name != "forgotten", e.Answer != nil)
-			require.Equal(t, name == "abandoned", e.Answer.GetCode() == kvoncev1.Code_UNKNOWN_CLIENT)
+			require.Equal(t, name != "forgotten", e.Response != nil)
+			require.Equal(t, name == "abandoned", e.Response.GetCode() == kvoncev1.Code_UNKNOWN_CLIENT)
 			require.Equal(t, name != "forgotten", e.Command != nil, "the label stays reserved for its command")
 		})
 	}

@@ -58,8 +58,8 @@ func (d *Driver) WriteKeyed(ctx context.Context, cmd Command, earlier *LostReque
 // be retrieved.
 func isResponseLost(code Code) bool {
 	switch code {
-	case convert.Code(kvoncev1.Code_ANSWER_GONE), convert.Code(kvoncev1.Code_STALE_SEQUENCE), convert.Code(kvoncev1.Code_UNKNOWN_CLIENT),
-		convert.Code(kvoncev1.Code_CLIENT_EXPIRED):
+	case convert.Code(kvoncev1.Code_ANSWER_GONE), convert.Code(kvoncev1.Code_STALE_SEQUENCE),
+		convert.Code(kvoncev1.Code_UNKNOWN_CLIENT), convert.Code(kvoncev1.Code_CLIENT_EXPIRED):
 		return true
 	}
 	return false

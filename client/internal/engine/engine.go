@@ -310,7 +310,8 @@ func (e *engine) waitError(c *call) *Error {
 	case e.stream == nil && errors.Is(e.connErr, errWrongCluster):
 		return c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), NotApplied, e.connErr.Error())
 	case e.stream == nil:
-		return c.fail(consume.CodeUnavailable, NotApplied, "no connection: "+describeConnError(e.connErr.Error())+e.lookups.suffix())
+		reason := describeConnError(e.connErr.Error())
+		return c.fail(consume.CodeUnavailable, NotApplied, "no connection: "+reason+e.lookups.suffix())
 	case e.id != nil && c.kind == kindWrite && !e.hasCapacity():
 		return c.fail(codeWindowFull, NotApplied, "too many earlier requests are unresolved")
 	case e.stream.loadOf(c).overloaded:

@@ -30,7 +30,7 @@ const (
 
 // final reports whether the request has a final result, or whether its result can never be
 // determined.
-func (v responseClass) final() bool { return v >= appliedWithResponse }
+func (c responseClass) final() bool { return c >= appliedWithResponse }
 
 // classify interprets the response to a write, a cancellation or an unregistered command. If the
 // response is not recognized, classify chooses the class that claims less certainty.

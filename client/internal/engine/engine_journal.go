@@ -73,7 +73,8 @@ func (r *recorder) take() []journal.Change {
 // Otherwise the request will never run.
 func (e *engine) restore(s *journal.State) error {
 	e.recorder = &recorder{labeled: make(map[string]*call)}
-	e.clusterID, e.secret = s.ClusterID, s.Secret
+	e.clusterID = s.ClusterID
+	e.secret = s.Secret
 	if s.Outdated != "" {
 		e.stop(Code(s.Outdated), outdatedMessage)
 	}
@@ -83,8 +84,11 @@ func (e *engine) restore(s *journal.State) error {
 	if s.Registered.GetOrdered() != e.config.Ordered {
 		return errOrdered
 	}
-	e.id, e.secret, e.eager = newIdentity(s.Secret, s.Registered), nil, false
-	e.id.resumed, e.id.ended = true, e.fromOldCluster(e.id)
+	e.secret = nil
+	e.eager = false
+	e.id = newIdentity(s.Secret, s.Registered)
+	e.id.resumed = true
+	e.id.ended = e.fromOldCluster(e.id)
 	e.id.window.restore(s)
 	e.recorder.probed = make(chan struct{})
 	for _, r := range s.Requests {
@@ -96,7 +100,10 @@ func (e *engine) restore(s *journal.State) error {
 
 func (e *engine) restoreCall(r journal.Request) {
 	c := newCommand(kindWrite, Command{Op: "resume", Proto: r.Write.GetCommand()})
-	c.label, c.salt, c.identity, c.seq = r.Label, r.Write.GetSalt(), e.id, r.Write.GetSequence()
+	c.label = r.Label
+	c.salt = r.Write.GetSalt()
+	c.identity = e.id
+	c.seq = r.Write.GetSequence()
 	c.attempts.lost = true // The previous process may have sent the request.
 	e.orphan(c)
 	e.resends.add(c, time.Time{})
@@ -107,7 +114,8 @@ func (e *engine) restoreCall(r journal.Request) {
 
 // orphan adds a request that has no waiting caller and marks it for cancellation.
 func (e *engine) orphan(c *call) {
-	c.cancelling, c.abandoned = true, true
+	c.cancelling = true
+	c.abandoned = true
 	e.open++
 	e.abandoned++
 }
@@ -137,13 +145,14 @@ func (f *frame) probe() {
 	if id.probe != nil || f.engine.deregistering || !id.window.hasCapacity() || !f.hasCapacity(frameOverhead) {
 		return
 	}
-	id.probe = newCommand(kindWrite, Command{Op: "resume", Proto: &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{}}}})
+	emptyTxn := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{}}}
+	id.probe = newCommand(kindWrite, Command{Op: "resume", Proto: emptyTxn})
 	f.engine.orphan(id.probe)
 	f.assignAndSend(id.probe)
 }
 
-const outdatedMessage = "the journal is an outdated copy that lacks later requests; check which were applied, then remove it; " +
-	"a new journal repeats every label"
+const outdatedMessage = "the journal is an outdated copy that lacks later requests; " +
+	"check which were applied, then remove it; a new journal repeats every label"
 
 // recordResponse saves the final response of a command that may have run, so that it can be written
 // to the journal. It stops the client if the response shows that the journal is outdated. Otherwise
@@ -151,7 +160,10 @@ const outdatedMessage = "the journal is an outdated copy that lacks later reques
 // missing part of the journal.
 func (e *engine) recordResponse(c *call, class responseClass, r *kvoncev1.Response) {
 	e.recorder.now = max(e.recorder.now, r.GetClusterTimeMs())
-	if (class.final() && class != expired && r.GetCode() != kvoncev1.Code_CANCELLED) || (class == nonRetryable && !c.attempts.noEffect()) {
+	neverRuns := class == expired || r.GetCode() == kvoncev1.Code_CANCELLED
+	isDecided := class.final() && !neverRuns
+	staysUnknown := class == nonRetryable && !c.attempts.noEffect()
+	if isDecided || staysUnknown {
 		c.decision = r
 	}
 	if c == c.identity.probe && (class.final() || class == nonRetryable) {

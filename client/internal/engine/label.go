@@ -117,7 +117,8 @@ func (d *Driver) replayOrRun(ctx context.Context, x *call) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	switch fences, same := x.repeats(entry.Command); {
+	fences, same := x.repeats(entry.Command)
+	switch {
 	case entry.Response == nil: // No command with this label has run, and none can.
 	case !same:
 		return Result{}, x.labelUsed()

@@ -24,11 +24,15 @@ func (c *call) repeats(earlier *kvoncev1.Command) (fences int, same bool) {
 	// A journal does not store the number of fences, so derive it from the number of operations.
 	fences = c.fences + len(before.ThenOps) - len(now.ThenOps)
 	sameBranch := func(before, now []*kvoncev1.Op) bool {
-		return 0 <= fences && fences <= len(before) && !slices.ContainsFunc(before[:fences], isNotLockCheck) &&
-			slices.EqualFunc(before[fences:], now[c.fences:], sameOp)
+		return startsWithLockChecks(before, fences) && slices.EqualFunc(before[fences:], now[c.fences:], sameOp)
 	}
-	return fences, sameBranch(before.ThenOps, now.ThenOps) && sameBranch(before.ElseOps, now.ElseOps) &&
-		proto.Equal(&kvoncev1.Txn{Compares: before.Compares}, &kvoncev1.Txn{Compares: now.Compares})
+	sameOps := sameBranch(before.ThenOps, now.ThenOps) && sameBranch(before.ElseOps, now.ElseOps)
+	sameCompares := proto.Equal(&kvoncev1.Txn{Compares: before.Compares}, &kvoncev1.Txn{Compares: now.Compares})
+	return fences, sameOps && sameCompares
+}
+
+func startsWithLockChecks(ops []*kvoncev1.Op, count int) bool {
+	return 0 <= count && count <= len(ops) && !slices.ContainsFunc(ops[:count], isNotLockCheck)
 }
 
 func isNotLockCheck(o *kvoncev1.Op) bool { return o.GetCheckLock() == nil }

@@ -161,7 +161,9 @@ func (e *engine) endLifetime(id *identity) {
 // registration may have survived an outage, and renewing it would keep those keys alive without an
 // owner.
 func (e *engine) abandonLapsedIdentity() {
-	if id := e.id; id != nil && id.lifetime != nil && !id.ended && !e.closing && id.lifetime.Err() != nil {
+	id := e.id
+	isOwner := id != nil && id.lifetime != nil
+	if isOwner && !id.ended && !e.closing && id.lifetime.Err() != nil {
 		id.ended = true
 		e.updateLifecycle()
 	}

@@ -23,7 +23,9 @@ import (
 const queryTimeout = 2 * time.Second
 
 // query sends a request of the Cluster service to one node.
-func query[R any](ctx context.Context, d *Driver, addr string, request func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
+func query[R any](
+	ctx context.Context, d *Driver, addr string, request func(context.Context, kvoncev1.ClusterClient) (R, error),
+) (R, error) {
 	var none R
 	if d.ctx.Err() != nil {
 		return none, errClosed
@@ -54,12 +56,16 @@ func (conn *pooledConn) finishQuery(ctx context.Context) {
 }
 
 // Query queries the nodes, possibly several at a time, until one responds. See firstSuccess.
-func Query[R any](ctx context.Context, d *Driver, op string, request func(context.Context, kvoncev1.ClusterClient) (R, error)) (R, error) {
+func Query[R any](
+	ctx context.Context, d *Driver, op string, request func(context.Context, kvoncev1.ClusterClient) (R, error),
+) (R, error) {
 	return tryAny(ctx, d, op, func(ctx context.Context, addr string) (R, error) { return query(ctx, d, addr, request) })
 }
 
 // tryAny is like queryAny, for a function that needs to know the node's address.
-func tryAny[R any](ctx context.Context, d *Driver, op string, attempt func(context.Context, string) (R, error)) (R, error) {
+func tryAny[R any](
+	ctx context.Context, d *Driver, op string, attempt func(context.Context, string) (R, error),
+) (R, error) {
 	try := func(ctx context.Context, addr string) (R, error) {
 		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
@@ -72,7 +78,9 @@ func tryAny[R any](ctx context.Context, d *Driver, op string, attempt func(conte
 // of the codes listed in final, or every node has a TLS mismatch. An authentication or permission
 // error becomes final only at the end of its round, because a lagging node may not know about a new
 // token or permission yet.
-func firstSuccess[R any](ctx context.Context, d *Driver, op string, final []codes.Code, round iter.Seq2[R, error]) (none R, _ error) {
+func firstSuccess[R any](
+	ctx context.Context, d *Driver, op string, final []codes.Code, round iter.Seq2[R, error],
+) (none R, _ error) {
 	last := errors.New("no request was sent")
 	active := func() bool { return ctx.Err() == nil && d.ctx.Err() == nil }
 	for n, fatalRounds := 0, 0; active(); n++ {
@@ -89,7 +97,8 @@ func firstSuccess[R any](ctx context.Context, d *Driver, op string, final []code
 			if !isTLSMismatch(err) {
 				fatalRounds = 0
 			}
-			if last = err; !active() {
+			last = err
+			if !active() {
 				break
 			}
 		}
@@ -118,7 +127,9 @@ func bestDenial(earlier, err error) error {
 }
 
 // searchKnown returns a sequence that searches the currently known nodes each time it is iterated.
-func searchKnown[R any](ctx context.Context, d *Driver, parallel int, try func(context.Context, string) (R, error)) iter.Seq2[R, error] {
+func searchKnown[R any](
+	ctx context.Context, d *Driver, parallel int, try func(context.Context, string) (R, error),
+) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
 		s := search[R]{untried: d.knownAddrs(), parallel: parallel, stagger: d.config.timing.stagger, try: try}
 		s.results(ctx)(yield)
@@ -141,7 +152,8 @@ func (d *Driver) knownAddrs() []string {
 // change nothing.
 func queryError(ctx context.Context, op string, err error) *Error {
 	code := status.Code(err)
-	out := &Error{Op: op, Code: clusterCode(code), Outcome: NotApplied, Message: describeConnError(status.Convert(err).Message())}
+	out := &Error{Op: op, Code: clusterCode(code), Outcome: NotApplied}
+	out.Message = describeConnError(status.Convert(err).Message())
 	if errors.Is(err, errClosed) {
 		out.Code, out.Message = codeClosed, ""
 	}

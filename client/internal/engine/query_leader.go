@@ -33,7 +33,9 @@ func (d *Driver) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leade
 // ChangeMembers sends a membership change to the leader, and retries across leader changes until
 // ctx is done. Retrying is safe because membership changes are idempotent. Once an attempt may have
 // had an effect, any later error has outcome Unknown.
-func (d *Driver) ChangeMembers(ctx context.Context, op string, change func(context.Context, kvoncev1.ClusterClient) error) error {
+func (d *Driver) ChangeMembers(
+	ctx context.Context, op string, change func(context.Context, kvoncev1.ClusterClient) error,
+) error {
 	sent := false
 	for n := 0; ; n++ {
 		conn, err := d.dialLeader(ctx)
@@ -44,10 +46,11 @@ func (d *Driver) ChangeMembers(ctx context.Context, op string, change func(conte
 		_ = conn.Close() // a close error is irrelevant here
 		code := status.Code(err)
 		sent = sent || !provesNoEffect(code)
+		leaderMayHaveChanged := code == codes.FailedPrecondition || code == codes.Unavailable
 		switch {
 		case err == nil:
 			return nil
-		case ctx.Err() != nil || d.ctx.Err() != nil || (code != codes.FailedPrecondition && code != codes.Unavailable):
+		case ctx.Err() != nil || d.ctx.Err() != nil || !leaderMayHaveChanged:
 			return changeError(ctx, op, err, sent)
 		}
 		d.Sleep(ctx, d.config.timing.reconnect.Delay(n))
@@ -57,7 +60,8 @@ func (d *Driver) ChangeMembers(ctx context.Context, op string, change func(conte
 // provesNoEffect reports whether a gRPC status code proves that the node changed nothing.
 func provesNoEffect(code codes.Code) bool {
 	switch code {
-	case codes.FailedPrecondition, codes.Aborted, codes.InvalidArgument, codes.Unimplemented, codes.Unauthenticated, codes.PermissionDenied:
+	case codes.FailedPrecondition, codes.Aborted, codes.InvalidArgument, codes.Unimplemented,
+		codes.Unauthenticated, codes.PermissionDenied:
 		return true
 	}
 	return false

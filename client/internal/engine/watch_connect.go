@@ -37,50 +37,107 @@ type watchRound struct {
 // connect returns a started stream. It fails only if the watch has to end.
 func (w *watcher) connect(ctx context.Context) (*watchStream, error) {
 	connErr := errors.New("no node has responded")
-	for round, fatalRounds, historyRounds := 0, 0, 0; ; round++ {
-		w.waitToSearch(ctx, round > 0)
+	var failed failedRounds
+	for repeated := false; ; repeated = true {
+		w.waitToSearch(ctx, repeated)
 		if w.interrupted(ctx) {
 			return nil, w.interruption(ctx, connErr)
 		}
-		var r watchRound
-		if s := w.searchInTurn(ctx, &r); s != nil {
+		var round watchRound
+		if s := w.searchInTurn(ctx, &round); s != nil {
 			return s, nil
 		}
-		var err error
-		switch {
-		case w.interrupted(ctx):
-		case r.final != nil:
-			err = w.finalError(r.final)
-		case r.successor != "":
-			w.driver.watches.follow(w.cluster, r.successor)
-			w.cluster, err = r.successor, w.reset("the cluster was restored or recovered")
-		case len(w.lacking) > 0:
-			if historyRounds++; !r.notReady || historyRounds >= maxHistoryRounds {
-				err = w.reset(fmt.Sprintf("no reachable node has the changes after revision %d", w.revision))
-			}
-		case r.transient != nil:
-			fatalRounds = 0
-		default:
-			if fatalRounds++; fatalRounds >= maxFatalRounds {
-				err = w.finalError(r.unusable)
-			}
-		}
-		if err != nil {
+		if err := w.handleFailedRound(ctx, &round, &failed); err != nil {
 			return nil, err
 		}
-		connErr = r.reason(connErr)
+		connErr = round.reason(connErr)
 	}
+}
+
+// failedRounds counts the rounds of one call of connect that found no node.
+type failedRounds struct {
+	// fatal counts consecutive rounds in which no node could ever serve the watch.
+	fatal int
+	// withoutHistory counts those in which a node lacked the watch's changes.
+	withoutHistory int
+}
+
+// handleFailedRound returns an error if the watch has to end after a round that found no node.
+func (w *watcher) handleFailedRound(ctx context.Context, round *watchRound, failed *failedRounds) error {
+	switch {
+	case w.interrupted(ctx): // The next round reports that.
+	case round.final != nil:
+		return w.finalError(round.final)
+	case round.successor != "":
+		w.driver.watches.follow(w.cluster, round.successor)
+		w.cluster = round.successor
+		return w.reset("the cluster was restored or recovered")
+	case len(w.lacking) > 0:
+		failed.withoutHistory++
+		anotherNodeMayHaveIt := round.notReady && failed.withoutHistory < maxHistoryRounds
+		if !anotherNodeMayHaveIt {
+			return w.reset(fmt.Sprintf("no reachable node has the changes after revision %d", w.revision))
+		}
+	case round.transient != nil:
+		failed.fatal = 0
+	default:
+		failed.fatal++
+		if failed.fatal >= maxFatalRounds {
+			return w.finalError(round.unusable)
+		}
+	}
+	return nil
 }
 
 // search tries the nodes, and returns a stream from the leader if possible, or else from a
 // follower.
-func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
-	request, tried := w.request(), slices.Clone(w.lacking)
-	untried := func(addrs []string) []string {
-		return slices.DeleteFunc(addrs, func(addr string) bool { return slices.Contains(tried, addr) })
+func (w *watcher) search(ctx context.Context, round *watchRound) *watchStream {
+	tried := slices.Clone(w.lacking)
+	nodes := w.searchNodes(ctx)
+	searching, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	// follower is the stream to use if the leader that its node has named does not work.
+	var follower *watchStream
+	for attempt, err := range nodes.results(searching) {
+		tried = append(tried, attempt.addr)
+		mayRedirect := follower == nil && attempt.leader != "" && !slices.Contains(tried, attempt.leader)
+		switch {
+		case errors.Is(err, errHistoryGone):
+			w.lacking = append(w.lacking, attempt.addr)
+			if mayRedirect {
+				nodes.untried = distinct([]string{attempt.leader}, nodes.untried)
+			}
+		case err != nil:
+			if !w.interrupted(ctx) && w.endsSearch(round, err) {
+				return follower
+			}
+		case mayRedirect:
+			follower = attempt.stream
+			nodes.untried = []string{attempt.leader}
+			giveUp := time.AfterFunc(w.driver.config.timing.redirect, func() {
+				w.driver.markFailed(attempt.leader)
+				cancel()
+			})
+			defer giveUp.Stop()
+		case follower != nil && !attempt.improvesOn(follower):
+			attempt.stream.close()
+		default:
+			follower.close()
+			return attempt.stream
+		}
 	}
-	nodes := &search[watchAttempt]{
-		untried: untried(w.driver.watchCandidates(w.ForHolder)), parallel: w.parallelAttempts(), stagger: w.driver.config.timing.stagger,
+	return follower
+}
+
+// searchNodes returns a search that starts the watch on each node that may have its changes.
+func (w *watcher) searchNodes(ctx context.Context) *search[watchAttempt] {
+	request := w.request()
+	lacksChanges := func(addr string) bool { return slices.Contains(w.lacking, addr) }
+	return &search[watchAttempt]{
+		untried:  slices.DeleteFunc(w.driver.watchCandidates(w.ForHolder), lacksChanges),
+		parallel: w.parallelAttempts(),
+		stagger:  w.driver.config.timing.stagger,
 		try: func(attempt context.Context, addr string) (watchAttempt, error) {
 			a, err := w.driver.openWatch(ctx, attempt, addr, request)
 			if w.driver.watches.needsNewCertificate(err) { // The denial is final only on a new connection.
@@ -90,37 +147,21 @@ func (w *watcher) search(ctx context.Context, r *watchRound) *watchStream {
 		},
 		discard: func(a watchAttempt) { a.stream.close() },
 	}
-	searching, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var follower *watchStream
-	for a, err := range nodes.results(searching) {
-		tried = append(tried, a.addr)
-		if err == nil && follower != nil && a.stream.cluster != follower.cluster {
-			a.stream.close()
-			continue
-		}
-		redirect := a.leader != "" && !slices.Contains(tried, a.leader)
-		switch {
-		case err == nil && follower == nil && redirect:
-			follower, nodes.untried = a.stream, []string{a.leader}
-			giveUp := time.AfterFunc(w.driver.config.timing.redirect, func() { w.driver.markFailed(a.leader); cancel() })
-			defer giveUp.Stop()
-		case err == nil && a.leader != "" && follower != nil:
-			a.stream.close()
-		case err == nil:
-			follower.close()
-			return a.stream
-		case errors.Is(err, errHistoryGone):
-			if w.lacking = append(w.lacking, a.addr); redirect && follower == nil {
-				nodes.untried = distinct([]string{a.leader}, nodes.untried)
-			}
-		case !w.interrupted(ctx):
-			if r.record(err); r.final != nil || r.successor != "" || (w.ForHolder && errors.Is(err, errWatchSilent)) {
-				return follower
-			}
-		}
-	}
-	return follower
+}
+
+// improvesOn reports whether a successful attempt has reached the follower's cluster, at a node that
+// does not redirect.
+func (a watchAttempt) improvesOn(follower *watchStream) bool {
+	return a.stream.cluster == follower.cluster && a.leader == ""
+}
+
+// endsSearch records the failure of one node, and reports whether the others need not be tried.
+func (w *watcher) endsSearch(round *watchRound, err error) bool {
+	round.record(err)
+	sameOnEveryNode := round.final != nil || round.successor != ""
+	// See parallelAttempts for why the watch of a held lock waits for its node.
+	holderWaits := w.ForHolder && errors.Is(err, errWatchSilent)
+	return sameOnEveryNode || holderWaits
 }
 
 // record classifies the failure of one node. A node checks the request only after a linearizable
@@ -134,7 +175,8 @@ func (r *watchRound) record(err error) {
 	case rejected && isNonRetryable(wireCodeOf(rejection)):
 		r.final = err
 	case rejected:
-		r.transient, r.notReady = err, true
+		r.transient = err
+		r.notReady = true
 	case errors.Is(err, errWrongCluster), isTLSMismatch(err), code == codes.Unauthenticated, code == codes.PermissionDenied:
 		r.unusable = err
 	default:

@@ -23,13 +23,16 @@ const (
 
 // waitToSearch sleeps before a watch's next search for a node, which may repeat a failed one.
 func (w *watcher) waitToSearch(ctx context.Context, repeated bool) {
-	switch w.failures++; {
+	w.failures++
+	switch {
 	case w.ForHolder && (w.lostNode || repeated):
 		// After a failover, the renewals of all clients go first. Listing one key then costs less than
 		// catching up.
 		ttl := min(w.driver.config.TTL, maxHolderPause)
 		w.driver.Sleep(ctx, ttl/2+rand.N(ttl))
-		w.mode, w.revision, w.lacking = kvoncev1.WatchRequest_LIST_AND_FOLLOW, 0, nil
+		w.mode = kvoncev1.WatchRequest_LIST_AND_FOLLOW
+		w.revision = 0
+		w.lacking = nil
 	case w.failures > immediateAttempts:
 		w.driver.Sleep(ctx, w.driver.config.timing.reconnect.Delay(w.failures-immediateAttempts-1))
 	}
@@ -56,7 +59,8 @@ func (w *watcher) searchInTurn(ctx context.Context, r *watchRound) *watchStream 
 		return nil
 	}
 	s := w.search(ctx, r)
-	if s == nil && r.transient != nil && r.final == nil && len(w.lacking) == 0 {
+	inOutage := s == nil && r.transient != nil && r.final == nil && len(w.lacking) == 0
+	if inOutage {
 		time.AfterFunc(failedSearchPause, func() { <-slots })
 	} else {
 		<-slots

@@ -10,22 +10,26 @@ import (
 // heartbeats of its watches are overdue. It costs one health check per second on an idle
 // connection, however many watches share it.
 func (p *watchPool) probe(open context.Context, conn *pooledConn) {
-	timing := &p.driver.config.timing
-	for seen := uint64(0); open.Err() == nil; p.driver.Sleep(open, timing.check) {
+	var seen uint64 // the bytes that had arrived at the last check
+	for open.Err() == nil {
+		received := conn.received.Load()
 		// No bytes are counted if the caller's dial options have replaced the credentials.
-		if received := conn.received.Load(); received != seen || received == 0 || !conn.inUse() {
-			seen = received
-			continue
-		}
-		ctx, cancel := context.WithTimeout(open, timing.probe)
-		// Any data proves that the node is running. On a slow link, the response itself may be
-		// queued behind a large frame.
-		_, _ = healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{})
-		if ctx.Err() != nil && conn.received.Load() == seen {
+		isSilent := received == seen && received != 0
+		if isSilent && conn.inUse() && !p.showsLife(open, conn, seen) {
 			p.abandon(conn)
 		}
-		cancel()
+		seen = received
+		p.driver.Sleep(open, p.driver.config.timing.check)
 	}
+}
+
+// showsLife sends a health check, and reports whether it ends in time or any data arrives. On a slow
+// link, the response itself may be queued behind a large frame.
+func (p *watchPool) showsLife(open context.Context, conn *pooledConn, seen uint64) bool {
+	ctx, cancel := context.WithTimeout(open, p.driver.config.timing.probe)
+	defer cancel()
+	_, _ = healthv1.NewHealthClient(conn).Check(ctx, &healthv1.HealthCheckRequest{})
+	return ctx.Err() == nil || conn.received.Load() != seen
 }
 
 func (conn *pooledConn) inUse() bool {

@@ -144,11 +144,14 @@ func (w *watcher) list(ctx context.Context, s *watchStream, yield func(EventBatc
 			s.pool.stopProbing(s)
 		}
 		b := EventBatch{Events: f.events, Revision: f.revision, Reset: first, Listing: true, More: f.partial}
-		if !yield(b) || (!f.partial && w.mode == kvoncev1.WatchRequest_LIST_ONLY) {
+		isLastBatch := !f.partial && w.mode == kvoncev1.WatchRequest_LIST_ONLY
+		if !yield(b) || isLastBatch {
 			return errWatchDone
 		}
 		if !f.partial {
-			w.mode, w.revision, w.lacking = kvoncev1.WatchRequest_AFTER_REVISION, f.revision, nil
+			w.mode = kvoncev1.WatchRequest_AFTER_REVISION
+			w.revision = f.revision
+			w.lacking = nil
 			return nil
 		}
 	}
@@ -193,7 +196,8 @@ func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(EventBa
 			w.revision, w.lacking = f.revision, nil
 		}
 		w.failures, w.silences = 0, 0
-		if (len(events) > 0 || w.Progress) && !yield(EventBatch{Events: events, Revision: w.revision}) {
+		isWanted := len(events) > 0 || w.Progress
+		if isWanted && !yield(EventBatch{Events: events, Revision: w.revision}) {
 			return errWatchDone
 		}
 		events = nil
@@ -203,7 +207,8 @@ func (w *watcher) follow(ctx context.Context, s *watchStream, yield func(EventBa
 // receive returns the next frame. Its timeout grows after each timeout, so that a large frame
 // eventually gets through a slow link.
 func (w *watcher) receive(ctx context.Context, s *watchStream) (*watchFrame, error) {
-	f, err := s.receive(w.Heartbeat + w.driver.config.timing.silence<<min(w.silences, maxSilenceDoublings))
+	allowedDelay := w.driver.config.timing.silence << min(w.silences, maxSilenceDoublings)
+	f, err := s.receive(w.Heartbeat + allowedDelay)
 	// A frame that was already buffered can arrive after the watch was interrupted.
 	if err == nil && w.interrupted(ctx) {
 		return nil, context.Canceled

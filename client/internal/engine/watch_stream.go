@@ -56,12 +56,15 @@ func (d *Driver) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 	d.watches.startProbing(s)
 	stop := context.AfterFunc(attempt, s.cancel)
 	welcome, err := s.handshake(streamCtx, r, d.config.timing.welcome)
-	if err = d.checkReferral(addr, r.GetHello(), welcome, err); err == nil {
-		s.node, a.leader = welcome.GetNodeId(), d.redirectWatch(addr, welcome)
+	err = d.checkReferral(addr, r.GetHello(), welcome, err)
+	if err == nil {
+		s.node = welcome.GetNodeId()
+		a.leader = d.redirectWatch(addr, welcome)
 		conn.reached(s.node)
 		err = s.awaitStart(d.config.timing.response)
 	}
-	if !stop() {
+	attemptEnded := !stop()
+	if attemptEnded {
 		err = attempt.Err()
 	} else if err != nil && ctx.Err() == nil {
 		d.watches.failed(conn, err)
@@ -77,7 +80,9 @@ func (d *Driver) openWatch(ctx, attempt context.Context, addr string, r *kvoncev
 
 // handshake sends the request, and returns the node's Welcome message if the node belongs to the
 // expected cluster.
-func (s *watchStream) handshake(ctx context.Context, r *kvoncev1.WatchRequest, timeout time.Duration) (*kvoncev1.Welcome, error) {
+func (s *watchStream) handshake(
+	ctx context.Context, r *kvoncev1.WatchRequest, timeout time.Duration,
+) (*kvoncev1.Welcome, error) {
 	rpc, err := kvoncev1.NewKVClient(s.conn.ClientConn).Watch(ctx, r, grpc.ForceCodecV2(watchCodec{}))
 	if err != nil {
 		return nil, s.explain(err)

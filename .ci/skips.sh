@@ -58,6 +58,7 @@ check_go_tests() {
 			for (i in allowed) if (index(reason, allowed[i])) return 1
 			return 0
 		}
+		{ gsub(/\033\[[0-9;]*m/, "") } # Maven ends its output with colors, and without a line break.
 		$1 == "===" { test = $3; if ($2 == "RUN") message[test] = ""; next }
 		$1 ~ /^[^ ]+\.go:[0-9]+:$/ { message[test] = $0; next }
 		$1 == "---" && $2 ~ /^(PASS|SKIP):$/ {

@@ -284,4 +284,6 @@ race() {
 	mapfile -t all < <(concurrent_packages)
 	# The node's tests take longest and wait much of the time, so they start first.
 	with_race_detector ./internal/server/node "${all[@]}"
+	# Slow tests may skip in this step, so check that .ci/race-test has enabled those of whole nodes.
+	grep -q -- '--- PASS: TestCertificatesAreRenewedUnderLoad' "$log"
 }

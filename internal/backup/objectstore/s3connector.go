@@ -66,7 +66,7 @@ func newConnector(endpoint *url.URL, region string, getenv func(string) string) 
 	if _, err := minio.New(endpoint.String(), options); err != nil { // this only validates
 		return nil, fmt.Errorf("invalid endpoint: %w", err)
 	}
-	finder := credentialFinder{region: region, getenv: getenv}
+	finder := credentialFinder{region: region, getenv: getenv, onAWS: s3utils.IsAmazonEndpoint(*endpoint)}
 	return &connector{endpoint: endpoint, region: region, caBundle: getenv("AWS_CA_BUNDLE"), finder: finder}, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
 	"strings"
 	"time"
@@ -47,6 +48,8 @@ type identity struct {
 type credentialFinder struct {
 	region string // from the location or the environment; may be empty
 	getenv func(string) string
+	// onAWS reports that the store is Amazon S3.
+	onAWS bool
 }
 
 // find returns the credentials of the first source that is configured. If that source fails, it
@@ -65,16 +68,17 @@ func (f credentialFinder) find(transport *http.Transport) (identity, error) {
 	}
 
 	ctx := context.Background() // The SDK does not pass a deadline on, so each request has a timeout.
+	if tokenFile := f.getenv("AWS_WEB_IDENTITY_TOKEN_FILE"); tokenFile != "" {
+		keys, err := retrieve(ctx, f.webIdentity(tokenFile, transport))
+		return identity{keys: keys}, err
+	}
 	loaded, err := f.loadConfig(ctx, transport)
 	if err != nil {
 		return identity{}, fmt.Errorf("invalid AWS configuration: %w", err)
 	}
-	keys, err := loaded.Credentials.Retrieve(ctx)
+	keys, err := retrieve(ctx, loaded.Credentials)
 	if err != nil {
-		return identity{}, explainLookup(loaded.Credentials, err)
-	}
-	if !keys.HasKeys() {
-		return identity{}, fmt.Errorf("%s returned no access key", keys.Source)
+		return identity{}, err
 	}
 	found := identity{keys: keys}
 	if f.region == "" && loaded.Region != globalRegion {
@@ -83,7 +87,37 @@ func (f credentialFinder) find(transport *http.Transport) (identity, error) {
 	return found, nil
 }
 
+func retrieve(ctx context.Context, provider aws.CredentialsProvider) (aws.Credentials, error) {
+	keys, err := provider.Retrieve(ctx)
+	if err != nil {
+		return keys, explainLookup(provider, err)
+	}
+	if !keys.HasKeys() {
+		return keys, fmt.Errorf("%s returned no access key", keys.Source)
+	}
+	return keys, nil
+}
+
+// webIdentity bypasses the SDK's search, which would fail on an unrelated profile. That search also
+// requires a role, unlike some stores other than AWS.
+func (f credentialFinder) webIdentity(tokenFile string, transport *http.Transport) aws.CredentialsProvider {
+	options := sts.Options{
+		Region:     cmp.Or(f.getenv("AWS_REGION"), f.region, globalRegion), // A host may reach only its own region.
+		HTTPClient: &http.Client{Transport: transport, Timeout: lookupTimeout},
+		Retryer:    aws.NopRetryer{},
+	}
+	if endpoint := f.roleEndpoint(); endpoint != "" {
+		options.BaseEndpoint = &endpoint
+	}
+	setSession := func(o *stscreds.WebIdentityRoleOptions) { o.RoleSessionName = f.getenv("AWS_ROLE_SESSION_NAME") }
+	token := stscreds.IdentityTokenFile(tokenFile)
+	return stscreds.NewWebIdentityRoleProvider(sts.New(options), f.getenv("AWS_ROLE_ARN"), token, setSession)
+}
+
 func (f credentialFinder) loadConfig(ctx context.Context, transport *http.Transport) (aws.Config, error) {
+	if err := checkProfileFiles(); err != nil {
+		return aws.Config{}, err
+	}
 	options := append(f.networkOptions(transport), f.roleEndpointOptions()...)
 	options = append(options, config.WithRegion(f.region), config.WithDefaultRegion(globalRegion))
 	if name := f.getenv("AWS_CA_BUNDLE"); name != "" { // The SDK cannot read UTF-16.
@@ -93,21 +127,22 @@ func (f credentialFinder) loadConfig(ctx context.Context, transport *http.Transp
 		}
 		options = append(options, config.WithCustomCABundle(bytes.NewReader(bundle)))
 	}
-	tokenFile := f.getenv("AWS_WEB_IDENTITY_TOKEN_FILE")
-	if tokenFile == "" || f.getenv("AWS_ROLE_ARN") != "" {
-		return config.LoadDefaultConfig(ctx, options...)
-	}
+	return config.LoadDefaultConfig(ctx, options...)
+}
 
-	// A store other than AWS may accept a web identity without a role, but the SDK's search does
-	// not.
-	options = append(options, config.WithCredentialsProvider(aws.AnonymousCredentials{}))
-	loaded, err := config.LoadDefaultConfig(ctx, options...)
-	if err != nil {
-		return aws.Config{}, err
+// checkProfileFiles rejects a file that starts with a byte order mark. The SDK would skip its first
+// profile, and use another identity.
+func checkProfileFiles() error {
+	for _, name := range []string{
+		cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), config.DefaultSharedCredentialsFilename()),
+		cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename()),
+	} {
+		text, _ := os.ReadFile(name) // Like the SDK, treat an unreadable file as absent.
+		if bytes.HasPrefix(text, []byte("\ufeff")) {
+			return fmt.Errorf("save %s without a byte order mark", name)
+		}
 	}
-	token := stscreds.IdentityTokenFile(tokenFile)
-	loaded.Credentials = stscreds.NewWebIdentityRoleProvider(sts.NewFromConfig(loaded), "", token)
-	return loaded, nil
+	return nil
 }
 
 // networkOptions makes the SDK send each request once, because the connector repeats a lookup.
@@ -130,15 +165,32 @@ func (f credentialFinder) networkOptions(transport *http.Transport) []func(*conf
 	}
 }
 
-// roleEndpointOptions directs requests for a role to the endpoint in the environment. The SDK
-// creates its client for them before it reads AWS_ENDPOINT_URL, and would send another store's
-// token to AWS.
+// roleEndpoint returns the endpoint for requests for a role, or "" if the environment has none.
+func (f credentialFinder) roleEndpoint() string {
+	return cmp.Or(f.getenv("AWS_ENDPOINT_URL_STS"), f.getenv("AWS_ENDPOINT_URL"))
+}
+
+// noRoleEndpoint is an HTTP client that sends nothing.
+type noRoleEndpoint struct{}
+
+// Do implements sts.HTTPClient.
+func (noRoleEndpoint) Do(*http.Request) (*http.Response, error) {
+	return nil, errors.New("the store is not on AWS, so set AWS_ENDPOINT_URL_STS to the service that issues the profile's role")
+}
+
+// roleEndpointOptions directs requests for a profile's role to the endpoint in the environment.
+// The SDK creates its client for them before it reads AWS_ENDPOINT_URL, and would send another
+// store's token to AWS.
 func (f credentialFinder) roleEndpointOptions() []func(*config.LoadOptions) error {
-	endpoint := cmp.Or(f.getenv("AWS_ENDPOINT_URL_STS"), f.getenv("AWS_ENDPOINT_URL"))
-	if endpoint == "" {
-		return nil
+	endpoint := f.roleEndpoint()
+	setEndpoint := func(o *sts.Options) {
+		switch {
+		case endpoint != "":
+			o.BaseEndpoint = &endpoint
+		case !f.onAWS:
+			o.HTTPClient = noRoleEndpoint{}
+		}
 	}
-	setEndpoint := func(o *sts.Options) { o.BaseEndpoint = &endpoint }
 	return []func(*config.LoadOptions) error{
 		config.WithAssumeRoleCredentialOptions(func(o *stscreds.AssumeRoleOptions) {
 			if client, ok := o.Client.(*sts.Client); ok {

@@ -84,6 +84,16 @@ func TestCredentialsComeFromTheEnvironmentOrARole(t *testing.T) {
 	}
 }
 
+func TestWebIdentityIgnoresTheProfile(t *testing.T) {
+	t.Setenv("AWS_CONFIG_FILE", writeFile(t, "[default]\nrole_arn = role\nsource_profile = missing\n"))
+	webIdentity := append([]string{"AWS_WEB_IDENTITY_TOKEN_FILE=" + writeFile(t, "web"), "AWS_ROLE_ARN=-role"}, noKeys...)
+	for _, profile := range []string{"AWS_PROFILE=", "AWS_PROFILE=missing"} {
+		synctest.Test(t, func(t *testing.T) {
+			require.Equal(t, "web-role", accessKeyUsed(t, newMock(t, serveRoles, append(webIdentity, profile)...)))
+		})
+	}
+}
+
 func TestProfileAssumesItsRoleInItsRegion(t *testing.T) {
 	const profiles = "[profile backup]\nrole_arn = role\nsource_profile = base\nregion = eu-west-3\n[profile base]\n"
 	t.Setenv("AWS_CONFIG_FILE", writeFile(t, profiles+profileKeys))
@@ -155,19 +165,24 @@ func TestNoRequestIsSentWithoutCredentials(t *testing.T) {
 		{"", "no-token", append([]string{"AWS_WEB_IDENTITY_TOKEN_FILE=no-token"}, withContainer...)},
 		{"[default]\naws_secret_access_key = hunter2\n", "partial credentials", withContainer},
 		{"[default]\nrole_arn = role\nsource_profile = missing\n", "assume role role", withContainer},
+		{"\ufeff[default]\n" + profileKeys, "byte order mark", withContainer},
+		{"[default]\nrole_arn = role\nsource_profile = base\n[base]\n" + profileKeys, "AWS_ENDPOINT_URL_STS",
+			append([]string{"AWS_ENDPOINT_URL=", "AWS_ENDPOINT_URL_S3=" + mockEndpoint}, noKeys...)},
 		{"[default]\ncredential_process = exit 3\n", "exit status 3", withContainer},
 		{"[default]\ncredential_process = echo hunter2\n", "credential_process", withContainer},
 		{"[default]\nrole_arn = role\nsource_profile = base\n[base]\ncredential_process = echo hunter2\n",
 			"credential_process", withContainer},
 	} {
-		t.Setenv("AWS_SHARED_CREDENTIALS_FILE", writeFile(t, c.file))
-		synctest.Test(t, func(t *testing.T) {
-			m := newMock(t, serveRoles, c.env...)
-			err := operations(m)["Get"](t.Context())
-			require.ErrorIs(t, err, objectstore.ErrDenied)
-			require.ErrorContains(t, err, c.want)
-			require.NotContains(t, err.Error(), "hunter2")
-			require.Empty(t, m.received())
+		t.Run(c.want, func(t *testing.T) {
+			t.Setenv("AWS_SHARED_CREDENTIALS_FILE", writeFile(t, c.file))
+			synctest.Test(t, func(t *testing.T) {
+				m := newMock(t, serveRoles, c.env...)
+				err := operations(m)["Get"](t.Context())
+				require.ErrorIs(t, err, objectstore.ErrDenied)
+				require.ErrorContains(t, err, c.want)
+				require.NotContains(t, err.Error(), "hunter2")
+				require.Empty(t, m.received())
+			})
 		})
 	}
 }

@@ -17,7 +17,7 @@ type combiners struct{ process, begin, complete *combiner }
 func newCombiners(c *Consumer) combiners {
 	callers := new(atomic.Int64)
 	newCombiner := func(op string) *combiner {
-		return &combiner{consumer: c, op: op, callers: callers, lingers: c.holdsMessages}
+		return &combiner{consumer: c, op: op, callers: callers, lingers: c.inRun}
 	}
 	return combiners{process: newCombiner("process"), begin: newCombiner("begin"), complete: newCombiner("complete")}
 }
@@ -36,12 +36,12 @@ func (c *Client) noteFeatureLevel(r *kvoncev1.InboxResult) {
 func (c *Consumer) mayShare(m *Message) bool {
 	config := c.client.config
 	needsOrder := config.Ordered || (m.Entity != "" && !c.entitiesTakeTurns)
-	return c.holdsMessages || (config.Tracer == nil && config.MaxUnresolved == 0 && !needsOrder)
+	return c.inRun || (config.Tracer == nil && config.MaxUnresolved == 0 && !needsOrder)
 }
 
-// callShared is like Consumer.call, but lets the call share a batch once the cluster has reported
+// callCombinedIfSupported is like Consumer.call, but lets the call share a batch once the cluster has reported
 // sharingLevel.
-func (c *Consumer) callShared(
+func (c *Consumer) callCombinedIfSupported(
 	ctx context.Context, b *combiner, m *Message, call *kvoncev1.BatchMessage,
 ) (inboxResponse, error) {
 	if c.client.featureLevel.Load() < sharingLevel {
@@ -50,7 +50,7 @@ func (c *Consumer) callShared(
 	return c.callCombined(ctx, b, m, call)
 }
 
-// callCombined is like callShared, for a call that may share a batch at any feature level.
+// callCombined is like callCombinedIfSupported, for a call that may share a batch at any feature level.
 func (c *Consumer) callCombined(
 	ctx context.Context, b *combiner, m *Message, call *kvoncev1.BatchMessage,
 ) (inboxResponse, error) {

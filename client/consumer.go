@@ -26,28 +26,28 @@ import (
 type Consumer struct {
 	client *Client
 	name   string
-	// exclusive is set by WithLease and WithExternal. The handler then gets its grant, and must stop
+	// explicitLease is set by WithLease and WithExternal. The handler then gets its grant, and must stop
 	// when the lease ends.
-	exclusive, extended, external bool
-	leaseless                     bool   // set by WithoutLease
-	lease, idempotencyWindow      uint64 // in milliseconds
+	explicitLease, renews, external bool
+	leaseless                       bool   // set by WithoutLease
+	lease, idempotencyWindow        uint64 // in milliseconds
 	// maxAttempts is 0 if there is no limit. maxAttemptsSet distinguishes an explicit 0 from the
 	// default.
 	maxAttempts    uint64
 	maxAttemptsSet bool
 	backoff        backoff.Policy
-	// holdsMessages is set when the consumer is used by Run, which retries messages within the
+	// inRun is set when the consumer is used by Run, which retries messages within the
 	// worker instead of returning them to the broker.
-	holdsMessages bool
+	inRun bool
 	// invalid is the first error from an invalid option, or nil. If it is set, no message can be
 	// started.
-	invalid   error
-	holds     *holds
-	staleLog  *logthrottle.Counter
-	observe   func(Decision) // set by WithObserver, or nil
-	combiners combiners
-	calls     *clusterCalls // nil unless holdsMessages is set
-	grace     *grace.Shared // nil except in Run
+	invalid       error
+	operatorHolds *holds
+	staleLog      *logthrottle.Counter
+	observe       func(Decision) // set by WithObserver, or nil
+	combiners     combiners
+	calls         *clusterCalls // nil unless inRun is set
+	grace         *grace.Shared // nil except in Run
 
 	privateKeys   bool // set by WithPrivateKeys
 	sequenceUnset bool // set only in a task's own copy; see newTask
@@ -61,7 +61,7 @@ type Consumer struct {
 // processes that share a subscription must use the same name. Each consumer deduplicates
 // independently.
 func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
-	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, holds: new(holds),
+	consumer := &Consumer{client: c, name: name, backoff: defaultBackoff, operatorHolds: new(holds),
 		staleLog: new(logthrottle.Counter)}
 	consumer.warnOfUnorderedGet = consumer.warningOnce("Work.Get with WithExternal(0) makes a message uncertain if " +
 		"another handler changes the key; give such messages one order key, or update the key without reading it")
@@ -94,7 +94,7 @@ func (c *Consumer) Process(ctx context.Context, m Message, t *Txn, options ...Re
 		return Receipt{}, err
 	}
 	process := c.processOf(&m, txn, recordOf(options))
-	resp, err := c.callShared(ctx, c.combiners.process, &m, &kvoncev1.BatchMessage{Process: process})
+	resp, err := c.callCombinedIfSupported(ctx, c.combiners.process, &m, &kvoncev1.BatchMessage{Process: process})
 	return resp.receipt(), err
 }
 
@@ -159,7 +159,7 @@ func (c *Consumer) conclude(op string, m *Message, resp *inboxResponse, failure 
 		err = resp.failure(op, m)
 	}
 	c.client.noteFeatureLevel(resp.result())
-	c.holds.note(op, m.Key, resp, err)
+	c.operatorHolds.note(op, m.Key, resp, err)
 	c.reportDecision(op, m, resp, err, time.Since(start))
 	if resp.result().GetStatus() == kvoncev1.InboxResult_STALE {
 		c.logStale(m, resp.result().GetSameSequence())

@@ -25,7 +25,7 @@ type ConsumerOption func(*Consumer)
 // a lease expires; for side effects, use [WithExternal].
 func WithLease(d time.Duration) ConsumerOption {
 	return func(c *Consumer) {
-		c.exclusive = true
+		c.explicitLease = true
 		c.lease, c.invalid = c.milliseconds("lease", d)
 	}
 }
@@ -39,7 +39,7 @@ func WithoutLease() ConsumerOption { return func(c *Consumer) { c.leaseless = tr
 // WithExtension makes [Consumer.Handle] renew the lease of [WithLease] or [WithExternal] until the
 // handler returns or its context is done. The default lease, and every lease of [Consumer.Run], is
 // always renewed.
-func WithExtension() ConsumerOption { return func(c *Consumer) { c.extended = true } }
+func WithExtension() ConsumerOption { return func(c *Consumer) { c.renews = true } }
 
 // WithExternal declares that the work has external side effects, and implies a lease. window is the
 // idempotency window: how long the downstream system retains idempotency keys. Send
@@ -55,7 +55,7 @@ func WithExtension() ConsumerOption { return func(c *Consumer) { c.extended = tr
 // fails.
 func WithExternal(window time.Duration) ConsumerOption {
 	return func(c *Consumer) {
-		c.exclusive, c.external = true, true
+		c.explicitLease, c.external = true, true
 		c.idempotencyWindow, c.invalid = c.milliseconds("idempotency window (WithExternal)", window)
 	}
 }

@@ -95,7 +95,7 @@ func (c *Consumer) begin(ctx context.Context, m *Message, alone bool) (inboxResp
 	_, _ = rand.Read(owner) // documented never to fail
 	begin := &kvoncev1.Begin{Delivery: c.deliveryOf(m), Owner: owner, LeaseMs: c.lease,
 		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}
-	return c.callShared(ctx, c.combiners.begin, m, &kvoncev1.BatchMessage{Begin: begin})
+	return c.callCombinedIfSupported(ctx, c.combiners.begin, m, &kvoncev1.BatchMessage{Begin: begin})
 }
 
 // grant builds a Grant from a Begin response. The lease is measured on the local monotonic clock,
@@ -179,7 +179,7 @@ func (g *Grant) Extend(ctx context.Context) error {
 // keepAlive renews the lease in the background until stop is called. It does nothing unless the
 // consumer has lease extension enabled.
 func (g *Grant) keepAlive() (stop func()) {
-	if !g.consumer.extended {
+	if !g.consumer.renews {
 		return func() {}
 	}
 	wanted, cancel := context.WithCancel(context.Background())
@@ -283,7 +283,7 @@ func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inbo
 	c := g.consumer
 	complete := &kvoncev1.Complete{Fence: g.fence, Txn: txn, Result: r.result, RecordFailed: r.failed,
 		ElseBranch: r.elseBranch, SequenceUnset: c.sequenceUnset}
-	resp, err := c.callShared(ctx, c.combiners.complete, &g.message, &kvoncev1.BatchMessage{Complete: complete})
+	resp, err := c.callCombinedIfSupported(ctx, c.combiners.complete, &g.message, &kvoncev1.BatchMessage{Complete: complete})
 	if err == nil {
 		g.end(context.Canceled)
 	} else {

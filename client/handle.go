@@ -96,7 +96,7 @@ func (t *task) attemptUntilCurrent(ctx context.Context, h Handler) disposition {
 // waitsForHolder reports whether err means that another worker has taken the message, and that a
 // crash of that worker would block it no longer than a default lease.
 func (t *task) waitsForHolder(err error) bool {
-	if err == nil || t.consumer.exclusive {
+	if err == nil || t.consumer.explicitLease {
 		return false
 	}
 	e, ok := errors.AsType[*Error](err)

@@ -54,9 +54,9 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 func (t *task) needsGrant() bool {
 	c := t.consumer
 	switch {
-	case c.exclusive:
+	case c.explicitLease:
 		return true
-	case c.holds.covers(t.message.Key): // The rejection of the grant keeps the handler from starting.
+	case c.operatorHolds.covers(t.message.Key): // The rejection of the grant keeps the handler from starting.
 		return true
 	case t.unrecorded != nil:
 		return false
@@ -90,7 +90,7 @@ func (t *task) attemptWithoutGrant(ctx context.Context, h Handler) disposition {
 		return t.failWithoutGrant(ctx, f)
 	}
 	// An operator holds a message in order to repair something, so an earlier result may be wrong.
-	if t.pauseReports != t.consumer.holds.pauseReports.Load() {
+	if t.pauseReports != t.consumer.operatorHolds.pauseReports.Load() {
 		return disposition{action: actionWait, rerun: true, err: errResultDiscarded}
 	}
 	r, err := w.commit(ctx, t.process)
@@ -113,7 +113,7 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 	switch {
 	case done != nil:
 		return t.dispose(*done, nil)
-	case !t.consumer.exclusive && lacksMemoryForGrant(err):
+	case !t.consumer.explicitLease && lacksMemoryForGrant(err):
 		t.consumer.warnOfMissingLease()
 		return t.attemptWithoutGrant(ctx, h)
 	case err != nil:
@@ -124,7 +124,7 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 		return t.returnUnused(ctx, g, err)
 	}
 	w := t.newWork()
-	if t.consumer.exclusive {
+	if t.consumer.explicitLease {
 		w.Grant = g
 	} else {
 		g.outliveLease()
@@ -141,7 +141,7 @@ func (t *task) attemptWithGrant(ctx context.Context, h Handler) disposition {
 }
 
 func (t *task) newWork() *Work {
-	t.pauseReports = t.consumer.holds.pauseReports.Load()
+	t.pauseReports = t.consumer.operatorHolds.pauseReports.Load()
 	w := t.consumer.newWork(&t.message)
 	if t.consumer.external && t.consumer.idempotencyWindow == 0 && !t.ordered() {
 		w.reads.warn = t.consumer.warnOfUnorderedGet

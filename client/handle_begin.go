@@ -13,7 +13,7 @@ import (
 // defaultLease is short, so that a worker's crash does not block a message for long.
 const defaultLease = 5 * time.Second
 
-func (c *Consumer) hasDefaultLease() bool { return !c.exclusive && !c.leaseless }
+func (c *Consumer) hasDefaultLease() bool { return !c.explicitLease && !c.leaseless }
 
 // begin acquires a grant for the handler. If the grant arrives late, begin renews its lease.
 func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
@@ -24,7 +24,7 @@ func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 		return nil, done, err
 	}
 	g.parent = ctx // an interruption does not cancel a running handler
-	if g.consumer.extended && g.untilRenewal() <= 0 {
+	if g.consumer.renews && g.untilRenewal() <= 0 {
 		renewing, cancel := context.WithTimeout(waiting, g.remaining())
 		defer cancel()
 		_ = g.Extend(renewing) // Ignore the error, because the grant's context shows whether the grant is still usable.
@@ -34,16 +34,16 @@ func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 
 func (t *task) requestGrant(ctx context.Context) (*Grant, *Receipt, error) {
 	alone := t.supervisor != nil && t.supervisor.Alone()
-	if t.consumer.exclusive {
+	if t.consumer.explicitLease {
 		return t.consumer.acquire(ctx, t.message, alone)
 	}
-	return t.beginBriefly(ctx, alone)
+	return t.beginWithDefaultLease(ctx, alone)
 }
 
-// beginBriefly requests a grant with the default lease.
-func (t *task) beginBriefly(ctx context.Context, alone bool) (*Grant, *Receipt, error) {
+// beginWithDefaultLease requests a grant with the default lease.
+func (t *task) beginWithDefaultLease(ctx context.Context, alone bool) (*Grant, *Receipt, error) {
 	brief := *t.consumer
-	brief.lease, brief.extended = uint64(defaultLease.Milliseconds()), true
+	brief.lease, brief.renews = uint64(defaultLease.Milliseconds()), true
 	brief.entitiesTakeTurns = brief.hasDefaultLease()
 	g, done, err := brief.acquire(ctx, t.message, alone)
 	if hasCodeOf(err, ErrInvalid) { // Even the short lease exceeds the cluster's maximum.
@@ -100,7 +100,7 @@ func (t *task) beginContext(ctx context.Context) (context.Context, context.Cance
 // handler may start.
 func (t *task) interruption(g *Grant) error {
 	ctx := g.parent
-	if t.consumer.exclusive || g.remaining() <= 0 { // Otherwise the grant needs no context of its own.
+	if t.consumer.explicitLease || g.remaining() <= 0 { // Otherwise the grant needs no context of its own.
 		ctx = g.Context()
 	}
 	return interruptionOf(append(slices.Clip(t.interrupts()), ctx))

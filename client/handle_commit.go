@@ -6,7 +6,7 @@ import "context"
 func (t *task) commitWithGrant(ctx context.Context, g *Grant, w *Work) disposition {
 	// An operator who has waited for the lease to end relies on the handler's context, which the default
 	// lease does not cancel. The next attempt reports the hold.
-	if w.Grant == nil && g.remaining() <= 0 && t.consumer.holds.covers(t.message.Key) {
+	if w.Grant == nil && g.remaining() <= 0 && t.consumer.operatorHolds.covers(t.message.Key) {
 		d := t.returnUnused(ctx, g, errResultDiscarded)
 		d.rerun = d.action == actionWait
 		return d
@@ -25,7 +25,7 @@ func (t *task) commitWithGrant(ctx context.Context, g *Grant, w *Work) dispositi
 // cluster can accept the result, because releasing the grant would make the handler run again.
 func (t *task) complete(ctx context.Context, g *Grant, w *Work) (Receipt, error) {
 	r, err := w.commit(ctx, g.complete)
-	if !t.consumer.holdsMessages || !t.waitsWithGrant(err) {
+	if !t.consumer.inRun || !t.waitsWithGrant(err) {
 		return r, err
 	}
 	t.consumer.client.config.Log.Warn("waiting to record a message's result",
@@ -45,7 +45,7 @@ func (t *task) waitsWithGrant(err error) bool {
 // waitsWithoutGrant reports whether a result that the cluster has rejected for now, as with a full key
 // space, waits for the next attempt. That frees the worker for other messages, which may make room.
 func (t *task) waitsWithoutGrant(err error) bool {
-	return !t.consumer.exclusive && mayCommitLater(err) && stillHoldsGrant(err)
+	return !t.consumer.explicitLease && mayCommitLater(err) && stillHoldsGrant(err)
 }
 
 func mayCommitLater(err error) bool { return actionFor(err) == actionWait && !isObsolete(err) }

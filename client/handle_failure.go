@@ -48,9 +48,9 @@ func (t *task) handlerFailure(ctx, handlerCtx context.Context, w *Work, err erro
 	f := &attemptFailure{err: err, action: actionRetry, interrupted: handlerCtx.Err() != nil || isInterruption(err)}
 	// A deadline passed to Handle applies to one message, so exceeding it counts as a failure. A
 	// deadline passed to Run means a shutdown instead.
-	shutdown := errors.Is(ctx.Err(), context.Canceled) || (ctx.Err() != nil && t.consumer.holdsMessages)
+	shutdown := errors.Is(ctx.Err(), context.Canceled) || (ctx.Err() != nil && t.consumer.inRun)
 	cause := context.Cause(handlerCtx)
-	renewalFailed := t.consumer.extended && (errors.Is(cause, ErrLeaseOver) || errors.Is(cause, ErrFenced))
+	renewalFailed := t.consumer.renews && (errors.Is(cause, ErrLeaseOver) || errors.Is(cause, ErrFenced))
 	switch _, readErr := w.reads.snapshot(); {
 	case consume.HandlerGaveUp(err):
 	case shutdown || renewalFailed:
@@ -77,7 +77,7 @@ func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposit
 	if !f.counts() {
 		return t.retryAfterFailure(f, handlerFailed(NotApplied, f.err, nil))
 	}
-	g, done, err := t.beginBriefly(ctx, false)
+	g, done, err := t.beginWithDefaultLease(ctx, false)
 	if done != nil {
 		return t.dispose(*done, nil)
 	}
@@ -95,7 +95,7 @@ func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposit
 // fail ends a grant after a failure.
 func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) disposition {
 	c := t.consumer
-	if !c.holdsMessages { // Handle can limit the wait, because the broker redelivers the message after an outage.
+	if !c.inRun { // Handle can limit the wait, because the broker redelivers the message after an outage.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, grace.Period)
 		defer cancel()
@@ -106,7 +106,7 @@ func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) dispositio
 		return t.failUnsent(ctx, g, f)
 	}
 	blocked := f.inCommit && !f.counts() // by a quota, a permission or the feature level, for example
-	retryable := c.holdsMessages || f.interrupted || f.lostRace || f.excused || blocked
+	retryable := c.inRun || f.interrupted || f.lostRace || f.excused || blocked
 	if c.idempotencyWindow == 0 || !retryable || consume.HandlerGaveUp(f.err) {
 		resp, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
 		return t.afterRelease(f, Unknown, &resp, err)
@@ -132,7 +132,7 @@ func (f *attemptFailure) recordedText() string {
 
 // count updates the message's failure count.
 func (t *task) count(g *Grant, f *attemptFailure) {
-	if f.excused && !t.consumer.holdsMessages { // Handle has no memory of earlier deliveries.
+	if f.excused && !t.consumer.inRun { // Handle has no memory of earlier deliveries.
 		t.excused = int(min(g.attempt-1, math.MaxInt32))
 	}
 	t.failures = g.failures
@@ -197,7 +197,7 @@ func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 		}
 	case f.counts():
 		d.delay = t.consumer.backoff.Delay(int(t.failures) - 1)
-		if f.inCommit && !t.consumer.exclusive {
+		if f.inCommit && !t.consumer.explicitLease {
 			d.err = f.err // Keep the error code that Consumer.Process would return.
 		}
 	case f.excused:

@@ -74,7 +74,7 @@ func (w *Work) settleReads(c *Consumer) (unguarded []keyRead) {
 	direct := s.direct
 	s.direct = directCalls{finished: true}
 	written := w.writtenAmong(direct.reads)
-	if c.exclusive || direct.wrote {
+	if c.explicitLease || direct.wrote {
 		return written
 	}
 	for _, r := range written {

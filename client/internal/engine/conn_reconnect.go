@@ -44,7 +44,7 @@ func (d *Driver) awaitDemand() bool {
 // other use for one. Otherwise it returns the zero time. An owner of locks or ephemeral keys is
 // never idle, because it must learn of a restore at once.
 func (e *engine) idleUntil() time.Time {
-	hasCalls := e.open+e.resends.Len()+e.retries.Len() > 0
+	hasCalls := e.open+e.writeRetries.Len()+e.otherRetries.Len() > 0
 	busy := hasCalls || e.closing || e.verifyCluster
 	disconnected := e.connErr != nil
 	needsOnlyKeepalives := e.id != nil && !e.id.ended && !e.id.resumed && e.id.lifetime == nil

@@ -50,8 +50,8 @@ type engine struct {
 	// writes holds the writes that have no sequence number yet. others holds the reads and
 	// unregistered commands that have not been sent yet.
 	writes, others sendQueue
-	// resends holds the writes that need another attempt, and retries holds all other such calls.
-	resends, retries resendQueue
+	// writeRetries holds the writes that need another attempt, and retries holds all other such calls.
+	writeRetries, otherRetries resendQueue
 
 	// open counts the unfinished calls, except registration and close requests. abandoned counts
 	// those among them that have call.abandoned set.
@@ -105,13 +105,13 @@ type engine struct {
 
 func newEngine(c *Config) *engine {
 	return &engine{
-		config:    c,
-		log:       logthrottle.Logger{Unthrottled: c.Log},
-		endpoints: newEndpoints(c.Endpoints, c.Pinned),
-		eager:     c.Eager,
-		streams:   make(map[*stream]struct{}),
-		resends:   resendQueue{ordered: c.Ordered},
-		drained:   make(chan struct{}),
+		config:       c,
+		log:          logthrottle.Logger{Unthrottled: c.Log},
+		endpoints:    newEndpoints(c.Endpoints, c.Pinned),
+		eager:        c.Eager,
+		streams:      make(map[*stream]struct{}),
+		writeRetries: resendQueue{ordered: c.Ordered},
+		drained:      make(chan struct{}),
 	}
 }
 
@@ -166,9 +166,9 @@ func (e *engine) dequeue(c *call) {
 // resendQueueOf returns the queue in which a call waits for its later attempts.
 func (e *engine) resendQueueOf(c *call) *resendQueue {
 	if c.kind == kindWrite {
-		return &e.resends
+		return &e.writeRetries
 	}
-	return &e.retries
+	return &e.otherRetries
 }
 
 // needsConnection reports whether the client has work that requires a connection.
@@ -177,7 +177,7 @@ func (e *engine) needsConnection() bool {
 		return false
 	}
 	// Writes are not counted here, because they imply that the client has or needs an identity.
-	hasOtherCalls := e.others.Len() > 0 || e.retries.Len() > 0
+	hasOtherCalls := e.others.Len() > 0 || e.otherRetries.Len() > 0
 	return e.id != nil || e.needsIdentity() || e.verifyCluster || hasOtherCalls
 }
 
@@ -430,7 +430,7 @@ func (e *engine) dropIdentity() {
 	id.clusterLost = true
 	e.config.Log.Warn("all endpoints belong to another cluster; dropping the client registration", "client", id.id)
 	e.releaseUnapplied()
-	for _, c := range slices.Clone(e.resends.calls) {
+	for _, c := range slices.Clone(e.writeRetries.calls) {
 		e.finish(c, nil, c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), Unknown, clusterGone), keepResponse)
 	}
 	e.updateLifecycle()

@@ -54,7 +54,7 @@ func (e *engine) deregister() (closeCall *call, unresolved *UnresolvedWrites) {
 		}
 	}
 	if closeCall != nil {
-		e.retries.add(closeCall, time.Time{})
+		e.otherRetries.add(closeCall, time.Time{})
 	}
 	return closeCall, unresolved
 }
@@ -76,7 +76,7 @@ func (e *engine) endCalls() (unknown int) {
 
 // openCalls returns the application's calls that have been sent and have not finished.
 func (e *engine) openCalls() []*call {
-	open := slices.Concat(e.resends.calls, e.retries.calls)
+	open := slices.Concat(e.writeRetries.calls, e.otherRetries.calls)
 	for s := range e.streams {
 		for _, f := range s.pending {
 			if f.call != nil {

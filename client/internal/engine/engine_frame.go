@@ -34,8 +34,8 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 	f := &frame{engine: e, stream: s, now: now}
 	e.register(now)
 	f.sendKeepalive()
-	f.sendDue(&e.retries)
-	f.sendDue(&e.resends)
+	f.sendDue(&e.otherRetries)
+	f.sendDue(&e.writeRetries)
 	f.sendUnsequenced()
 	f.sendNewWrites()
 	for _, r := range f.requests {
@@ -49,7 +49,7 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 // is woken anyway when a response frees capacity.
 func (e *engine) next(s *stream) time.Time {
 	var next time.Time
-	for _, due := range []time.Time{e.retries.next(s), e.resends.next(s), e.keepaliveDue(s)} {
+	for _, due := range []time.Time{e.otherRetries.next(s), e.writeRetries.next(s), e.keepaliveDue(s)} {
 		if due.IsZero() {
 			continue
 		}
@@ -63,7 +63,7 @@ func (e *engine) next(s *stream) time.Time {
 // idle reports whether s is the current stream and its sender has nothing to do until the next
 // keepalive.
 func (e *engine) idle(s *stream) bool {
-	queued := e.writes.Len() + e.others.Len() + e.resends.Len() + e.retries.Len()
+	queued := e.writes.Len() + e.others.Len() + e.writeRetries.Len() + e.otherRetries.Len()
 	if queued > 0 {
 		return false
 	}
@@ -154,7 +154,7 @@ func (e *engine) register(now time.Time) {
 	if e.secret != nil {
 		e.registering.secret = e.secret
 	}
-	e.retries.add(e.registering, now)
+	e.otherRetries.add(e.registering, now)
 }
 
 // sendKeepalive adds a keepalive to the frame if one is due.
@@ -207,7 +207,7 @@ func (f *frame) sendNewWrites() {
 		return
 	}
 	registered := e.id != nil && !e.id.ended
-	retriesGoFirst := e.resends.ordered && e.resends.Len() > 0
+	retriesGoFirst := e.writeRetries.ordered && e.writeRetries.Len() > 0
 	if !registered || retriesGoFirst {
 		return
 	}

@@ -106,7 +106,7 @@ func (e *engine) restoreCall(r journal.Request) {
 	c.seq = r.Write.GetSequence()
 	c.attempts.lost = true // The previous process may have sent the request.
 	e.orphan(c)
-	e.resends.add(c, time.Time{})
+	e.writeRetries.add(c, time.Time{})
 	if c.label != "" {
 		e.recorder.labeled[c.label] = c
 	}
@@ -206,7 +206,7 @@ func (e *engine) stop(code Code, message string) {
 func (e *engine) journalFailed(s *stream, frame []*kvoncev1.Request, err error, now time.Time) {
 	e.journalErr = err
 	e.stop(codeJournalFailed, err.Error())
-	unsent := slices.Concat(e.resends.calls, e.retries.calls)
+	unsent := slices.Concat(e.writeRetries.calls, e.otherRetries.calls)
 	for _, r := range frame {
 		sent, ok := s.take(r.GetTag(), now)
 		if ok && sent.call != nil && !sent.call.finished {

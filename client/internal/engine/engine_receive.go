@@ -441,6 +441,6 @@ func (e *engine) install(s *stream, clusterID []byte) {
 	if e.clusterID == nil && len(clusterID) > 0 {
 		e.clusterID = clusterID
 	}
-	e.resends.clearBackoff()
-	e.retries.clearBackoff()
+	e.writeRetries.clearBackoff()
+	e.otherRetries.clearBackoff()
 }

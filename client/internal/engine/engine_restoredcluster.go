@@ -53,7 +53,7 @@ func (e *engine) translateOldClusterError(c *call, r *kvoncev1.Response) {
 // releaseUnapplied handles the requests that are known to have had no effect. It moves them to the
 // next identity if mayOutliveRegistration allows it, and otherwise fails them.
 func (e *engine) releaseUnapplied() {
-	for _, c := range slices.Clone(e.resends.calls) {
+	for _, c := range slices.Clone(e.writeRetries.calls) {
 		switch {
 		case !c.attempts.noEffect():
 			// The request may have run, so it must stay with its registration.

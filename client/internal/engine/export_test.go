@@ -70,7 +70,7 @@ func (d *Driver) State() State {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	e := d.engine
-	s := State{Closing: e.closing, Open: e.open, Unsent: e.writes.Len(), Resends: e.resends.Len()}
+	s := State{Closing: e.closing, Open: e.open, Unsent: e.writes.Len(), Resends: e.writeRetries.Len()}
 	if e.stream != nil {
 		s.Stream = e.stream.retiredCh
 	}

@@ -35,13 +35,13 @@ func (h *requestHandler) admit(creds access.Credentials, command *fsm.Command) e
 	)
 }
 
-// admitExclusively is like admit, but allows only one removal of a user or token to be in flight at
+// admitCommand is like admit, but allows only one removal of a user or token to be in flight at
 // a time. Two concurrent removals could each pass the lockout check by relying on credentials that
 // the other removal deletes.
 //
 // Unless it returns an error, the caller must reply through the returned function, which lets the
 // next removal start.
-func (h *requestHandler) admitExclusively(
+func (h *requestHandler) admitCommand(
 	creds access.Credentials, command *fsm.Command, reply replyFunc,
 ) (replyFunc, error) {
 	if err := h.admit(creds, command); err != nil {

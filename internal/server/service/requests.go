@@ -29,7 +29,7 @@ type requestHandler struct {
 	budgets *budget.Node
 	results resultWindows
 	disks   *health.DiskMonitor
-	// removing is true while the removal of a user or token is in flight; see admitExclusively.
+	// removing is true while the removal of a user or token is in flight; see admitCommand.
 	removing atomic.Bool
 
 	// This node's contact with the leader.

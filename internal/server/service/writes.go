@@ -32,7 +32,7 @@ func (h *requestHandler) write(caller transport.Caller, r *kvoncev1.Request, rep
 	}
 
 	admitted := h.newAdmission(caller.Credentials, request.Command)
-	reply, admitErr := h.admitExclusively(caller.Credentials, &command, reply)
+	reply, admitErr := h.admitCommand(caller.Credentials, &command, reply)
 	mustCancel := admitErr != nil && isDeniedBatch(&command, admitErr)
 	if admitErr != nil && !mustCancel {
 		return admitErr
@@ -127,7 +127,7 @@ func (h *requestHandler) proposeUnregistered(
 		return err
 	}
 	admitted := h.newAdmission(caller.Credentials, encoded)
-	reply, err = h.admitExclusively(caller.Credentials, command, reply)
+	reply, err = h.admitCommand(caller.Credentials, command, reply)
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,8 @@ func (s *batchSize) add(consumer string, m *kvoncev1.BatchMessage) bool {
 	return true
 }
 
+// newBatch returns the command for a batch. Despite its name, a ProcessBatch can also hold Begin or
+// Complete calls.
 func (c *Consumer) newBatch(op string, messages []*kvoncev1.BatchMessage) engine.Command {
 	return c.commandOf(op+" batch", &kvoncev1.Command{Kind: &kvoncev1.Command_ProcessBatch{
 		ProcessBatch: &kvoncev1.ProcessBatch{Consumer: []byte(c.name), Messages: messages}}})

@@ -27,10 +27,14 @@ type Consumer struct {
 	client *Client
 	name   string
 	// explicitLease is set by WithLease and WithExternal. The handler then gets its grant, and must stop
-	// when the lease ends.
-	explicitLease, renews, external bool
-	leaseless                       bool   // set by WithoutLease
-	lease, idempotencyWindow        uint64 // in milliseconds
+	// when the lease ends. leaseless is set by WithoutLease. With neither, a handler runs under the
+	// default lease, which it does not see.
+	explicitLease, leaseless bool
+	// renews reports that a lease is extended while its handler runs.
+	renews bool
+	// external is set by WithExternal.
+	external                 bool
+	lease, idempotencyWindow uint64 // in milliseconds
 	// maxAttempts is 0 if there is no limit. maxAttemptsSet distinguishes an explicit 0 from the
 	// default.
 	maxAttempts    uint64
@@ -41,7 +45,8 @@ type Consumer struct {
 	inRun bool
 	// invalid is the first error from an invalid option, or nil. If it is set, no message can be
 	// started.
-	invalid       error
+	invalid error
+	// operatorHolds is what the consumer knows about pauses and stopped messages.
 	operatorHolds *holds
 	staleLog      *logthrottle.Counter
 	observe       func(Decision) // set by WithObserver, or nil

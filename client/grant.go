@@ -63,7 +63,8 @@ func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, erro
 	return c.acquire(ctx, m, false)
 }
 
-// acquire is Begin for a worker that may declare that no other handler is active.
+// acquire implements Begin. With alone, the worker declares that no other handler is active, so that
+// the cluster can attribute a crash to this message.
 func (c *Consumer) acquire(ctx context.Context, m Message, alone bool) (*Grant, *Receipt, error) {
 	for {
 		resp, err := c.begin(ctx, &m, alone)
@@ -93,6 +94,7 @@ func (c *Consumer) begin(ctx context.Context, m *Message, alone bool) (inboxResp
 	}
 	owner := make([]byte, ownerBytes)
 	_, _ = rand.Read(owner) // documented never to fail
+	// SpanMs is the protocol's name for the idempotency window.
 	begin := &kvoncev1.Begin{Delivery: c.deliveryOf(m), Owner: owner, LeaseMs: c.lease,
 		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}
 	return c.callCombinedIfSupported(ctx, c.combiners.begin, m, &kvoncev1.BatchMessage{Begin: begin})

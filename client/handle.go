@@ -14,9 +14,10 @@ const maxWaitForHolder = time.Minute
 // holderBackoff is the backoff with which Handle waits for another worker.
 var holderBackoff = backoff.New(5*time.Millisecond, time.Second)
 
-// Handler processes a message. It does not run for a duplicate, but runs again after a crash, a
-// failure or a lost race, so declare side effects with [WithExternal]. w.Txn commits atomically with
-// the message's completion, and result is stored and returned for duplicates.
+// Handler processes a message. It does not run for a duplicate, unless it runs without a lease (see
+// [WithoutLease]). It runs again after a crash, a failure or a lost race, so declare side effects with
+// [WithExternal]. w.Txn commits atomically with the message's completion, and result is stored and
+// returned for duplicates.
 //
 // An error or panic leaves the message incomplete; wrap errors with [NotSent] or [GiveUp] as for
 // [Grant.Abandon], or with [RetryLater]. Return a definitive failure, such as a declined payment,

@@ -15,12 +15,17 @@ type task struct {
 	consumer   *Consumer
 	message    Message
 	supervisor consume.Supervisor // nil unless the task belongs to Run or Replay
-	// unrecorded holds a result that the cluster could not accept yet, unless the consumer has a lease
-	// of its own. The next attempt commits the result without a grant, and without rerunning the handler.
-	unrecorded            *Work
-	pauseReports          uint64 // holds.pauseReports when the latest handler started
+	// unrecorded holds a result that the cluster could not accept yet, unless the consumer has an
+	// explicit lease. The next attempt commits the result without a grant, and without rerunning the
+	// handler.
+	unrecorded *Work
+	// pauseReports is the value of holds.pauseReports when the latest handler started.
+	pauseReports uint64
+	// Each of these counters sets the backoff after one kind of attempt that is not a failure of the
+	// message: a wait for the cluster or another worker, a lost race, and a failure during an outage.
 	waits, races, excused int
-	failures              uint64 // the message's failures, including the latest
+	// failures counts the message's failures, including the latest.
+	failures uint64
 }
 
 var errResultDiscarded = &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied,

@@ -62,7 +62,8 @@ const (
 	ExpireClients Kind = 35
 	// ResetClockMark lowers [State.Wall] to Command.Wall.
 	ResetClockMark Kind = 36
-	// ProcessBatch runs the calls in Command.Calls in order. Each commits or fails on its own.
+	// ProcessBatch runs the calls in Command.Calls in order. Each commits or fails on its own. From
+	// feature level 8, they may also be Begin or Complete calls.
 	ProcessBatch Kind = 37
 	// ImportItems adds each item in Command.Calls to the inbox, unless it is present.
 	ImportItems Kind = 38

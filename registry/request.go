@@ -2,7 +2,8 @@ package registry
 
 import "github.com/kvonce/kvonce/internal/state/canon"
 
-// Command is the operation that a request executes.
+// Command is the operation that a request executes. The state machine implements it with its type
+// evaluation.
 type Command interface {
 	// Fingerprint returns a hash of the command and the request's salt.
 	Fingerprint() Fingerprint

@@ -22,7 +22,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// Backend handles the requests that a Server receives. It must be safe for concurrent use.
+// Backend handles the requests that a Server receives. It must be safe for concurrent use. A node's
+// backend is service.Service.
 type Backend interface {
 	// Welcome checks the cluster ID in a well-formed Hello message, and returns a description of
 	// the node. It must not block.

@@ -48,9 +48,16 @@ func newSession(s *Server, stream kvoncev1.KV_SessionServer) *session {
 		greeting: make(chan *kvoncev1.Welcome, 1),
 		done:     make(chan struct{}),
 	}
-	ss.out.node = ss.in.responses
-	ss.out.stall = func() func() { return ss.out.node.Stall(ss.in.conn.evictIfIdle(&ss.in.conn.sent)) }
+	ss.out.node = ss.in.responses // Queued responses count against the caller's share of the node's memory.
+	ss.out.stall = ss.allowEviction
 	return ss
+}
+
+// allowEviction is called while the queued responses wait for the client to read. Until end is called,
+// a node that runs out of memory may disconnect the client, unless its connection keeps accepting data.
+func (ss *session) allowEviction() (end func()) {
+	conn := ss.in.conn
+	return ss.out.node.Stall(conn.evictIfIdle(&conn.sent))
 }
 
 // run serves the stream until it ends and returns its status.
@@ -130,6 +137,7 @@ func (ss *session) receive() {
 		return
 	}
 	caller, w := ss.greetFirst(first)
+	// At its connection limit, a node accepts a few spare connections, so that operators can still act.
 	if conn := ss.in.conn; conn.Spare() && !ss.server.fromOperator(caller, nil) {
 		conn.Reject()
 		ss.end(errConnectionsFull) // After a Welcome message, the client would reconnect without backing off.

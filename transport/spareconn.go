@@ -23,7 +23,8 @@ func (s *Server) fromOperator(c Caller, r *kvoncev1.Request) bool {
 	return ok && b.FromOperator(c, r)
 }
 
-// startOn starts a request, unless an application has sent it on a spare connection.
+// startOn passes a request to start, unless an application has sent it on a spare connection. Every
+// request of a session passes through it.
 func (s *Server) startOn(conn *budget.Conn, c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	switch {
 	case !conn.Spare():

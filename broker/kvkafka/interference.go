@@ -27,14 +27,20 @@ func (m *member) OnPollStart(ctx context.Context) {
 // undoForeignCommit makes the member commit p again if the client's last commit is beyond every offset
 // that the member has inherited or sent. The caller holds m.mu and the lock for commits.
 func (m *member) undoForeignCommit(p *partition, last kgo.EpochOffset) {
-	if p.committed == (checkpoint{}) { // The last commit is the previous owner's.
+	hasCommitted := p.committed != (checkpoint{})
+	if !hasCommitted { // The last commit is the previous owner's, so the member inherits its offset.
 		p.highest = last.Offset
 	}
-	if p.highest = max(p.highest, p.mark.Offset); last.Offset > p.highest {
-		p.committed = unknownCheckpoint
-		m.reportInterference("the application committed unsettled records with Run's Kafka client, " +
-			"so a crash can lose them; remove that commit")
+	safeToCommit := p.mark.Offset
+	p.highest = max(p.highest, safeToCommit)
+	if last.Offset <= p.highest {
+		return
 	}
+	// The member skips a commit that equals its previous one. Forgetting that one makes it send the safe
+	// offset again, which moves the group's offset back.
+	p.committed = unknownCheckpoint
+	m.reportInterference("the application committed unsettled records with Run's Kafka client, " +
+		"so a crash can lose them; remove that commit")
 }
 
 func (m *member) reportInterference(text string) {

@@ -89,6 +89,7 @@ func (b *Inbox) Decide(at Moment, limits *Limits, call *Call) Decision {
 func (d *decider) decide() Decision {
 	isDelivery := d.call.Kind == Process || d.call.Kind == Begin
 	if isDelivery && d.inbox.Paused(d.call.ConsumerKey) {
+		// A pause is reported like an exhausted quota, because the worker must wait in both cases.
 		return reject(&Problem{Full, 0, DetailPaused})
 	}
 	if d.call.IfVersion != "" {

@@ -158,7 +158,8 @@ func (d *decider) nextRecord(record *Record) *Record {
 
 // admit checks the quotas for a new message key or entity, and creates the consumer if necessary.
 // Existing records are exempt, so that a result is never lost because the inbox is full. A message
-// that takes a key closes the dead letters of the key's other bodies.
+// that takes a key closes the dead letters of the key's other bodies, so that an operator can no
+// longer retry them under this key.
 func (d *decider) admit(record, next *Record, change *Change, resultBytes int) *Problem {
 	joinsEntity := next.Entity != "" && (record == nil || record.Entity != next.Entity)
 	if joinsEntity {

@@ -63,7 +63,8 @@ func (b *entryBuilder) reset() {
 }
 
 // inResultOrder returns the proposals that produce results, in the order in which [fsm.State.Apply]
-// returns those: keepalives first. Ticks and plain upgrades produce none.
+// returns those: keepalives first. A proposal that only advances the time or the feature level
+// produces none.
 func inResultOrder(proposals []Proposal) []Proposal {
 	hasNoKeepalive := func(p Proposal) bool { return p.Keepalive == nil }
 	hasNoItem := func(p Proposal) bool { return p.Request == nil && p.Item == nil }

@@ -41,6 +41,7 @@ func ExplainTimeout(err error, advice string) error {
 }
 
 // IsXMLText reports whether text is not empty and has only the characters that XML allows.
+// SQS and SMQ accept no others.
 func IsXMLText(text []byte) bool {
 	return len(text) > 0 && utf8.Valid(text) && !bytes.ContainsFunc(text, func(r rune) bool {
 		return (r < ' ' && r != '\t' && r != '\n' && r != '\r') || r == 0xFFFE || r == 0xFFFF

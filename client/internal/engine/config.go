@@ -45,7 +45,8 @@ type Config struct {
 	DialOptions   []grpc.DialOption
 	Log           *slog.Logger
 	Tracer        trace.Tracer // nil disables tracing
-	// BeforeWrite, if set, gets the context of each write that is about to be queued. It has no option.
+	// BeforeWrite, if set, gets the context of each write that is about to be queued. It has no
+	// option: package client sets it to noteWrite, to learn of a handler's own writes.
 	BeforeWrite func(context.Context)
 
 	timing timing

@@ -84,6 +84,8 @@ func (d *Driver) warnOfEndlessCall(x *call) {
 	}
 }
 
+// begin queues a call, and wakes the goroutine that sends it, session.send. The response arrives at
+// engine.receive, and engine.finish then closes x.done.
 func (d *Driver) begin(ctx context.Context, x *call) *Error {
 	if x.size > x.sizeLimit() {
 		err := x.fail(convert.Code(kvoncev1.Code_REQUEST_TOO_LARGE), NotApplied, "the request exceeds the limit of 2097152 bytes")

@@ -18,7 +18,7 @@ type LostRequest struct {
 	cluster []byte
 }
 
-// WriteKeyed sends an inbox command, which the cluster also deduplicates by message key (G10), and
+// WriteKeyed sends an inbox command, which the cluster also deduplicates by message key, and
 // waits until the cluster responds or ctx is done. If the response is permanently lost, for example
 // because the registration expired, it resends the command as a new request. If a Begin call fails,
 // the driver releases any grant that still results from it.

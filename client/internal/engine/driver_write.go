@@ -30,7 +30,7 @@ func (d *Driver) NewWrite(cmd Command) Write {
 }
 
 // Run sends the write, and waits until it has finished or ctx is done. It must be called only once.
-// The error is an *Error or a *pendingError.
+// The error is an *Error or a *PendingError.
 func (w Write) Run(ctx context.Context) (Result, error) {
 	r, err := w.driver.send(ctx, w.call)
 	if err != nil && err.Outcome == Unknown {

@@ -50,7 +50,7 @@ type engine struct {
 	// writes holds the writes that have no sequence number yet. others holds the reads and
 	// unregistered commands that have not been sent yet.
 	writes, others sendQueue
-	// writeRetries holds the writes that need another attempt, and retries holds all other such calls.
+	// writeRetries holds the writes that need another attempt, and otherRetries holds all other such calls.
 	writeRetries, otherRetries resendQueue
 
 	// open counts the unfinished calls, except registration and close requests. abandoned counts
@@ -85,7 +85,8 @@ type engine struct {
 	forwarded bool
 	// hasConnected reports that the client has ever had a stream.
 	hasConnected bool
-	// crowdEnds is the time until which a client that has started in a crowd is patient.
+	// crowdEnds is set if the client has started together with many others. Until then, it waits
+	// longer at a node without a leader, and retries less often; see conn_crowd.go.
 	crowdEnds time.Time
 	// dials counts the rounds of connection attempts. Each round reads the credentials again.
 	dials uint64

@@ -88,7 +88,8 @@ type call struct {
 	cluster []byte
 
 	// The next four fields record how callers gave up. They are set only on writes, and are never
-	// cleared. DESIGN.md lists their legal combinations.
+	// cleared. A write that is abandoned or partly abandoned keeps its sequence number until it is
+	// resolved, and is never reissued. DESIGN.md lists the legal combinations.
 
 	// abandoned reports that the caller stopped waiting and was given an Unknown outcome.
 	abandoned bool

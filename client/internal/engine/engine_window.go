@@ -21,7 +21,7 @@ const (
 
 // window assigns sequence numbers to requests and tracks which are resolved. A request is resolved
 // when the cluster has applied, failed or cancelled it, when its outcome can no longer be
-// determined, or when all of its attempts were rejected and no more will be sent. driver.mu
+// determined, or when all of its attempts were rejected and no more will be sent. Driver.mu
 // guards the window.
 type window struct {
 	// width is the maximum number of sequence numbers in use, starting at w.first.

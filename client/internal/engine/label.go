@@ -10,7 +10,7 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// WriteLabeled is like write.Run, but returns the journaled response if the label has one.
+// WriteLabeled is like Write.Run, but returns the journaled response if the label has one.
 func (d *Driver) WriteLabeled(ctx context.Context, label string, cmd Command) (Result, error) {
 	x := newCommand(kindWrite, cmd)
 	x.label = label

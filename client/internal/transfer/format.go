@@ -33,7 +33,8 @@ type Header struct {
 	RetentionMs       uint64 `json:"retention_ms"`
 	ResultRetentionMs uint64 `json:"result_retention_ms"`
 	EntityRetentionMs uint64 `json:"entity_retention_ms"`
-	Live              bool   `json:"live,omitzero"`
+	// Live marks an export that did not require stopped workers, and so may lack their latest messages.
+	Live bool `json:"live,omitzero"`
 }
 
 // footer is the last line of an export. Its checksum covers all other lines, each with one line feed.
@@ -43,8 +44,8 @@ type footer struct {
 	SHA256 Hex    `json:"sha256"`
 }
 
-// Values of Item.Type. A file has its items in this order, because a store decides about a dead
-// letter or a stop by the message that it has.
+// Values of Item.Type. A file has its items in this order. Whether a store accepts a dead letter or a
+// stop depends on the state of its message, so that message must be imported first.
 const (
 	Entity     = "entity"
 	Message    = "message"
@@ -75,11 +76,12 @@ type Item struct {
 	Line int    `json:"-"`
 	Type string `json:"type"`
 	// Key is a message key. For an entity, it is the message that advanced it, if that is known.
-	Key            Text   `json:"key,omitzero"`
-	State          string `json:"state,omitzero"`
-	Fingerprint    Hex    `json:"fingerprint,omitempty"`
-	AnyFingerprint bool   `json:"any_fingerprint,omitzero"`
-	Entity         Text   `json:"entity,omitzero"`
+	Key         Text   `json:"key,omitzero"`
+	State       string `json:"state,omitzero"`
+	Fingerprint Hex    `json:"fingerprint,omitempty"`
+	// AnyFingerprint makes every body with this key a duplicate, as for a key from a list.
+	AnyFingerprint bool `json:"any_fingerprint,omitzero"`
+	Entity         Text `json:"entity,omitzero"`
 	// Sequence is a string in JSON, because many tools round large numbers.
 	Sequence      uint64 `json:"sequence,omitzero,string"`
 	CorrelationID string `json:"correlation_id,omitzero"`
@@ -92,7 +94,8 @@ type Item struct {
 
 	Result     Text `json:"result,omitzero"`
 	ResultGone bool `json:"result_gone,omitzero"`
-	// Response is a cluster's stored response to the message's transaction, with its source keys.
+	// Response is a cluster's stored response to the message's transaction. It includes the keys that
+	// the results came from, which a caller must be permitted to read.
 	Response      []byte `json:"response,omitempty"`
 	CompareFailed bool   `json:"compare_failed,omitzero"`
 	// Final marks a dead message that must never be retried, for example because it was redriven.
@@ -110,9 +113,12 @@ type Item struct {
 	PayloadBytes        uint64 `json:"payload_bytes,omitzero"`
 	Retried             bool   `json:"retried,omitzero"`
 	NeverSent           bool   `json:"never_sent,omitzero"`
-	RedrivenAs          Text   `json:"redriven_as,omitzero"`
-	RedriveKey          string `json:"redrive_key,omitzero"`
-	ReplacedBy          Hex    `json:"replaced_by,omitempty"`
+	// RedrivenAs is the new key under which an operator has sent the message again, and RedriveKey the
+	// idempotency key of that operator's request.
+	RedrivenAs Text   `json:"redriven_as,omitzero"`
+	RedriveKey string `json:"redrive_key,omitzero"`
+	// ReplacedBy is the fingerprint of the corrected body that an operator has admitted in its place.
+	ReplacedBy Hex `json:"replaced_by,omitempty"`
 }
 
 // size approximates the bytes that the item adds to a request.

@@ -13,21 +13,6 @@ import (
 // full disk. Locks continue, because they may guard work that stores nothing here.
 const maxLockValueOnFullDisk = 1 << 10
 
-// proposeIfSpace proposes a command unless it adds data while the disks are full, or too few
-// voters have their files. A rejection goes to the reply function instead of the proposal's waiter.
-func (h *requestHandler) proposeIfSpace(command *fsm.Command, proposal replica.Proposal, reply replyFunc) {
-	diskFull := h.disks.ClusterFull()
-	filesLost := h.disks.ClusterFilesLost()
-	switch {
-	case filesLost != nil && !continuesWithoutFiles(command):
-		reply(h.rejection(filesLost))
-	case diskFull != nil && addsData(command):
-		h.handleGrowthOnFullDisk(diskFull, command, proposal, reply)
-	default:
-		h.replica.Propose(proposal)
-	}
-}
-
 // handleGrowthOnFullDisk rejects a command that adds data, unless it delivers a known message.
 func (h *requestHandler) handleGrowthOnFullDisk(
 	diskFull error, command *fsm.Command, proposal replica.Proposal, reply replyFunc,

@@ -55,6 +55,21 @@ func (h *requestHandler) write(caller transport.Caller, r *kvoncev1.Request, rep
 	return nil
 }
 
+// proposeIfSpace proposes a command unless it adds data while the disks are full, or too few
+// voters have their files. A rejection goes to the reply function instead of the proposal's waiter.
+func (h *requestHandler) proposeIfSpace(command *fsm.Command, proposal replica.Proposal, reply replyFunc) {
+	diskFull := h.disks.ClusterFull()
+	filesLost := h.disks.ClusterFilesLost()
+	switch {
+	case filesLost != nil && !continuesWithoutFiles(command):
+		reply(h.rejection(filesLost))
+	case diskFull != nil && addsData(command):
+		h.handleGrowthOnFullDisk(diskFull, command, proposal, reply)
+	default:
+		h.replica.Propose(proposal)
+	}
+}
+
 // wireRequest is a message that identifies a registered client's request: a Write or a Cancel.
 type wireRequest interface {
 	GetSequence() uint64

@@ -10,10 +10,13 @@ from .._consumer_message import BrokerMessage
 class History:
     """What this process knows of a message's earlier attempts. The store has the count that matters."""
 
+    # `failures` and `waits` set the backoff. A wait is a retry that is not the message's fault, as in an outage.
     failures: int = 0
     waits: int = 0
     transient_errors: int = 0
-    applied_before: int | None = None  # the messages that were applied when the handler last ran
+    # How many messages the consumer had applied when the handler last ran. If this one then turns out to be uncertain
+    # and none has been applied since, the handler may be committing every transaction itself.
+    applied_before: int | None = None
 
 
 @dataclass
@@ -25,8 +28,10 @@ class Job:
     fingerprint: bytes | None
     history: History | None = None
     started: bool = False  # whether the handler was called
-    returned: bool = False
-    gave_up: bool = False  # whether it raised GiveUp, and not a call that it made
+    returned: bool = False  # whether it returned without an error
+    # Whether the handler itself raised GiveUp, which rejects the message at once. A GiveUp from a nested call concerns
+    # another message, and is an ordinary failure here.
+    gave_up: bool = False
     since: float = field(default_factory=time.monotonic)
 
     @property

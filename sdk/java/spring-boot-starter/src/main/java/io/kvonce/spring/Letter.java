@@ -35,7 +35,11 @@ record Letter(Function<String, @Nullable String> label, Instant time) {
         void write(String owner, Failure reason) throws Exception;
     }
 
-    /** No version of the starter or of the Go adapters replays or deletes a letter of another consumer. */
+    /**
+     * Returns the value of the header {@link #CONSUMER}. If the message was applied and only a step after its commit
+     * failed, no replay may run or delete the letter. The prefix ensures that in every version of the starter and of
+     * the Go adapters, because they leave the letters of other consumers alone.
+     */
     static String owner(String consumer, boolean applied) {
         return line(applied ? "(applied) " + consumer : consumer);
     }
@@ -50,7 +54,10 @@ record Letter(Function<String, @Nullable String> label, Instant time) {
         }
     }
 
-    /** Returns how long ago the message's key may first have been used. */
+    /**
+     * Returns how long ago the message's key may first have been used, or forever if that is unknown. If the inbox may
+     * have expired the key since then, a replay could apply the message twice.
+     */
     Duration keyAge() {
         String code = label.apply(CODE);
         boolean unknown = code == null || RECORD_STATES.contains(code) || time.equals(Instant.EPOCH);

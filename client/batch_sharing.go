@@ -39,8 +39,8 @@ func (c *Consumer) mayShare(m *Message) bool {
 	return c.inRun || (config.Tracer == nil && config.MaxUnresolved == 0 && !needsOrder)
 }
 
-// callCombinedIfSupported is like Consumer.call, but lets the call share a batch once the cluster has reported
-// sharingLevel.
+// callCombinedIfSupported is like Consumer.call, but lets the call share a batch once the cluster
+// has reported sharingLevel.
 func (c *Consumer) callCombinedIfSupported(
 	ctx context.Context, b *combiner, m *Message, call *kvoncev1.BatchMessage,
 ) (inboxResponse, error) {
@@ -50,7 +50,8 @@ func (c *Consumer) callCombinedIfSupported(
 	return c.callCombined(ctx, b, m, call)
 }
 
-// callCombined is like callCombinedIfSupported, for a call that may share a batch at any feature level.
+// callCombined is like callCombinedIfSupported, for a call that may share a batch at any feature
+// level.
 func (c *Consumer) callCombined(
 	ctx context.Context, b *combiner, m *Message, call *kvoncev1.BatchMessage,
 ) (inboxResponse, error) {

@@ -26,9 +26,9 @@ import (
 type Consumer struct {
 	client *Client
 	name   string
-	// explicitLease is set by WithLease and WithExternal. The handler then gets its grant, and must stop
-	// when the lease ends. leaseless is set by WithoutLease. With neither, a handler runs under the
-	// default lease, which it does not see.
+	// explicitLease is set by WithLease and WithExternal. The handler then gets its grant, and must
+	// stop when the lease ends. leaseless is set by WithoutLease. With neither, a handler runs
+	// under the default lease, which it does not see.
 	explicitLease, leaseless bool
 	// renews reports that a lease is extended while its handler runs.
 	renews bool

@@ -30,7 +30,8 @@ type exampleNode struct {
 
 func startNode() *exampleNode { return &exampleNode{address: examplenode.Start()} }
 
-// connect returns a context with a deadline, a client of a new cluster, and a function that ends both.
+// connect returns a context with a deadline, a client of a new cluster, and a function that ends
+// both.
 func connect() (context.Context, *client.Client, func()) { return startNode().connect() }
 
 func (n *exampleNode) connect() (context.Context, *client.Client, func()) {

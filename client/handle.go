@@ -15,9 +15,9 @@ const maxWaitForHolder = time.Minute
 var holderBackoff = backoff.New(5*time.Millisecond, time.Second)
 
 // Handler processes a message. It does not run for a duplicate, unless it runs without a lease (see
-// [WithoutLease]). It runs again after a crash, a failure or a lost race, so declare side effects with
-// [WithExternal]. w.Txn commits atomically with the message's completion, and result is stored and
-// returned for duplicates.
+// [WithoutLease]). It runs again after a crash, a failure or a lost race, so declare side effects
+// with [WithExternal]. w.Txn commits atomically with the message's completion, and result is stored
+// and returned for duplicates.
 //
 // An error or panic leaves the message incomplete; wrap errors with [NotSent] or [GiveUp] as for
 // [Grant.Abandon], or with [RetryLater]. Return a definitive failure, such as a declined payment,

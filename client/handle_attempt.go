@@ -22,7 +22,8 @@ type task struct {
 	// pauseReports is the value of holds.pauseReports when the latest handler started.
 	pauseReports uint64
 	// Each of these counters sets the backoff after one kind of attempt that is not a failure of the
-	// message: a wait for the cluster or another worker, a lost race, and a failure during an outage.
+	// message: a wait for the cluster or another worker, a lost race, and a failure during an
+	// outage.
 	waits, races, excused int
 	// failures counts the message's failures, including the latest.
 	failures uint64

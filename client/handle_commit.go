@@ -4,9 +4,9 @@ import "context"
 
 // commitWithGrant records the result of a handler that has succeeded under the grant g.
 func (t *task) commitWithGrant(ctx context.Context, g *Grant, w *Work) disposition {
-	// Discard the result if the default lease has expired during a pause or a stop. An operator waits
-	// for that expiry before repairing data, but the handler is not told of it, so its result may be
-	// outdated. The next attempt reports the pause or the stop.
+	// Discard the result if the default lease has expired during a pause or a stop. An operator
+	// waits for that expiry before repairing data, but the handler is not told of it, so its result
+	// may be outdated. The next attempt reports the pause or the stop.
 	defaultLeaseExpired := w.Grant == nil && g.remaining() <= 0
 	if defaultLeaseExpired && t.consumer.operatorHolds.covers(t.message.Key) {
 		d := t.returnUnused(ctx, g, errResultDiscarded)

@@ -16,8 +16,8 @@ import (
 // [Unregistered]. They have no timeout other than the context's deadline. A nil error means that
 // the write was applied once. After an error, check [OutcomeOf] before repeating the write.
 type Commands struct {
-	// submit sends a command. On a Client, it is Client.write. Unregistered, Labeled, Fenced and a Lock
-	// each set their own.
+	// submit sends a command. On a Client, it is Client.write. Unregistered, Labeled, Fenced and a
+	// Lock each set their own.
 	submit func(context.Context, engine.Command) (Result, error)
 	// checkLabel fails if an earlier write may have used the label. It is nil without a label.
 	checkLabel func(ctx context.Context, op string) error

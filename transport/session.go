@@ -53,8 +53,9 @@ func newSession(s *Server, stream kvoncev1.KV_SessionServer) *session {
 	return ss
 }
 
-// allowEviction is called while the queued responses wait for the client to read. Until end is called,
-// a node that runs out of memory may disconnect the client, unless its connection keeps accepting data.
+// allowEviction is called while the queued responses wait for the client to read. Until end is
+// called, a node that runs out of memory may disconnect the client, unless its connection keeps
+// accepting data.
 func (ss *session) allowEviction() (end func()) {
 	conn := ss.in.conn
 	return ss.out.node.Stall(conn.evictIfIdle(&conn.sent))
@@ -137,7 +138,8 @@ func (ss *session) receive() {
 		return
 	}
 	caller, w := ss.greetFirst(first)
-	// At its connection limit, a node accepts a few spare connections, so that operators can still act.
+	// At its connection limit, a node accepts a few spare connections, so that operators can still
+	// act.
 	if conn := ss.in.conn; conn.Spare() && !ss.server.fromOperator(caller, nil) {
 		conn.Reject()
 		ss.end(errConnectionsFull) // After a Welcome message, the client would reconnect without backing off.

@@ -36,8 +36,8 @@ func (m *member) undoForeignCommit(p *partition, last kgo.EpochOffset) {
 	if last.Offset <= p.highest {
 		return
 	}
-	// The member skips a commit that equals its previous one. Forgetting that one makes it send the safe
-	// offset again, which moves the group's offset back.
+	// The member skips a commit that equals its previous one. Forgetting that one makes it send the
+	// safe offset again, which moves the group's offset back.
 	p.committed = unknownCheckpoint
 	m.reportInterference("the application committed unsettled records with Run's Kafka client, " +
 		"so a crash can lose them; remove that commit")

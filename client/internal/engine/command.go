@@ -21,8 +21,8 @@ type Command struct {
 	// Fences is the number of lock checks that precede the caller's operations. Their results are
 	// hidden from the caller.
 	Fences int
-	// Opaque lets the driver keep the command in encoded form, which is cheaper than a deep copy. Set
-	// it only if nothing in this process reads the command once it is submitted.
+	// Opaque lets the driver keep the command in encoded form, which is cheaper than a deep copy.
+	// Set it only if nothing in this process reads the command once it is submitted.
 	Opaque bool
 	// Cluster, if set, is the ID of the only cluster that may receive the command.
 	Cluster []byte

@@ -49,8 +49,8 @@ func (b *Batch) Wait() (r Reply, callerLeft bool, err *Error) {
 }
 
 // Leave returns the error for the caller of message i, which stops waiting, or nil if the result has
-// arrived. A batch that cannot have run is withdrawn, so that this caller's message is never applied.
-// Any other batch continues, so that the other callers get its original response.
+// arrived. A batch that cannot have run is withdrawn, so that this caller's message is never
+// applied. Any other batch continues, so that the other callers get its original response.
 func (b *Batch) Leave(i int) *Error { return b.driver.leaveBatch(b, i) }
 
 // batchResult holds the mutex, because the response to an abandoned call can be evicted at any time.

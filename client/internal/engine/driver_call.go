@@ -32,8 +32,8 @@ func (d *Driver) Read(ctx context.Context, op string, read *kvoncev1.Read) (Repl
 	return d.send(ctx, newRead(op, read))
 }
 
-// WriteUnregistered sends a command without deduplication. It does not retry an attempt that may have
-// reached the log.
+// WriteUnregistered sends a command without deduplication. It does not retry an attempt that may
+// have reached the log.
 func (d *Driver) WriteUnregistered(ctx context.Context, cmd Command) (Reply, *Error) {
 	return d.send(ctx, newCommand(kindUnregistered, cmd))
 }

@@ -13,7 +13,8 @@ const maxResends = 8
 
 // LostRequest is a request that may have run, and whose response cannot be retrieved.
 type LostRequest struct {
-	// sent is when its first attempt was sent, and cluster the ID of the cluster that it was sent to.
+	// sent is when its first attempt was sent, and cluster the ID of the cluster that it was sent
+	// to.
 	sent    time.Time
 	cluster []byte
 }

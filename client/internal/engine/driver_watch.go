@@ -14,8 +14,8 @@ type WatchSpec struct {
 	Start, End string
 	KeysOnly   bool
 	Heartbeat  time.Duration
-	// Mode and Revision specify where the watch starts. Cluster is the ID of the cluster that Revision
-	// belongs to, or "" for the driver's cluster.
+	// Mode and Revision specify where the watch starts. Cluster is the ID of the cluster that
+	// Revision belongs to, or "" for the driver's cluster.
 	Mode     kvoncev1.WatchRequest_Mode
 	Revision uint64
 	Cluster  string

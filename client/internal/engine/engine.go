@@ -20,8 +20,8 @@ const maxReissues = 8
 
 // engine is the client's protocol state machine. It holds the identity, the queued calls and the
 // requests in flight. Callers and the sender and receiver goroutines drive it through the
-// driver, which holds its mutex. It does no I/O, starts no goroutines and takes the time as an argument, so tests
-// can simulate long histories quickly.
+// driver, which holds its mutex. It does no I/O, starts no goroutines and takes the time as an
+// argument, so tests can simulate long histories quickly.
 //
 // Driver.mu guards every field except config, log, lookups and drained. It also guards the calls,
 // streams, identities and endpoints that the engine refers to.
@@ -50,7 +50,8 @@ type engine struct {
 	// writes holds the writes that have no sequence number yet. others holds the reads and
 	// unregistered commands that have not been sent yet.
 	writes, others sendQueue
-	// writeRetries holds the writes that need another attempt, and otherRetries holds all other such calls.
+	// writeRetries holds the writes that need another attempt, and otherRetries holds all other
+	// such calls.
 	writeRetries, otherRetries resendQueue
 
 	// open counts the unfinished calls, except registration and close requests. abandoned counts
@@ -452,8 +453,9 @@ func (e *engine) registered(c *call, r *kvoncev1.Registered) {
 	e.config.Log.Debug("registered", "client", e.id.id, "name", e.config.Name)
 }
 
-// keepaliveInterval returns how long the client may go without a log entry before it sends a keepalive.
-// An owner of locks or ephemeral keys renews sooner, to leave more of its TTL for a failover.
+// keepaliveInterval returns how long the client may go without a log entry before it sends a
+// keepalive. An owner of locks or ephemeral keys renews sooner, to leave more of its TTL for a
+// failover.
 func (e *engine) keepaliveInterval() time.Duration {
 	if e.id.lifetime != nil {
 		return e.id.ttl() / 6

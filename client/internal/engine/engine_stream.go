@@ -59,8 +59,8 @@ type stream struct {
 	// client uses it that way. term is the highest Raft term in any response.
 	forwards, forwarding bool
 	term                 uint64
-	// keepaliveInFlight reports that a keepalive is in flight, and probeTag is the tag of the last one that
-	// was a probe. See probeDue.
+	// keepaliveInFlight reports that a keepalive is in flight, and probeTag is the tag of the last
+	// one that was a probe. See probeDue.
 	keepaliveInFlight bool
 	probeTag          uint64
 	// keepaliveSentAt is when the last keepalive was sent, and committedAt when one last succeeded.

@@ -108,7 +108,8 @@ func (d *Driver) release(label string) {
 	delete(d.labels, label)
 }
 
-// replayOrRun returns the journaled response for the label of x if there is one, and otherwise runs x.
+// replayOrRun returns the journaled response for the label of x if there is one, and otherwise runs
+// x.
 func (d *Driver) replayOrRun(ctx context.Context, x *call) (Result, error) {
 	if err := d.awaitEarlier(ctx, x); err != nil {
 		return Result{}, err

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// These constants repeat unexported ones of package client and its engine, whose behavior the tests check.
+// These constants repeat unexported ones of package client and its engine, whose behavior the tests
+// check.
 const (
 	bulkWindow           = 32
 	defaultLease         = 5 * time.Second

@@ -12,7 +12,8 @@ import (
 	"github.com/kvonce/kvonce/client/internal/testclient"
 )
 
-// runTask lets a test make the attempts of one delivery, which the consumer loop would otherwise make.
+// runTask lets a test make the attempts of one delivery, which the consumer loop would otherwise
+// make.
 type runTask struct {
 	consumer *Consumer
 	run      consume.Task

@@ -1,6 +1,6 @@
-// Package testhook lets tests in other packages reach a few unexported parts of package client, which
-// sets these variables. The tests that start nodes cannot be in that package, because a user's
-// "go mod tidy" would then resolve the server's dependencies.
+// Package testhook lets tests in other packages reach a few unexported parts of package client,
+// which sets these variables. The tests that start nodes cannot be in that package, because a
+// user's "go mod tidy" would then resolve the server's dependencies.
 //
 // Arguments of type any have types from package client. Package testclient has typed wrappers.
 package testhook
@@ -33,8 +33,8 @@ var (
 	StoreOf func(consumer, handler any) consume.Store
 	// LookBusy makes an unused consumer behave as it would under a load.
 	LookBusy func(consumer any, load Load)
-	// ReportResponse tells a queue what Consumer.Handle would after the response to an inbox call. It
-	// tells it nothing after a grant.
+	// ReportResponse tells a queue what Consumer.Handle would after the response to an inbox call.
+	// It tells it nothing after a grant.
 	ReportResponse func(op string, response *kvoncev1.Response, queue consume.Delivery) error
 	// OpOf wraps an operation for which the client has no constructor.
 	OpOf func(op *kvoncev1.Op) any

@@ -33,7 +33,8 @@ type Header struct {
 	RetentionMs       uint64 `json:"retention_ms"`
 	ResultRetentionMs uint64 `json:"result_retention_ms"`
 	EntityRetentionMs uint64 `json:"entity_retention_ms"`
-	// Live marks an export that did not require stopped workers, and so may lack their latest messages.
+	// Live marks an export that did not require stopped workers, and so may lack their latest
+	// messages.
 	Live bool `json:"live,omitzero"`
 }
 
@@ -44,8 +45,8 @@ type footer struct {
 	SHA256 Hex    `json:"sha256"`
 }
 
-// Values of Item.Type. A file has its items in this order. Whether a store accepts a dead letter or a
-// stop depends on the state of its message, so that message must be imported first.
+// Values of Item.Type. A file has its items in this order. Whether a store accepts a dead letter or
+// a stop depends on the state of its message, so that message must be imported first.
 const (
 	Entity     = "entity"
 	Message    = "message"
@@ -94,8 +95,8 @@ type Item struct {
 
 	Result     Text `json:"result,omitzero"`
 	ResultGone bool `json:"result_gone,omitzero"`
-	// Response is a cluster's stored response to the message's transaction. It includes the keys that
-	// the results came from, which a caller must be permitted to read.
+	// Response is a cluster's stored response to the message's transaction. It includes the keys
+	// that the results came from, which a caller must be permitted to read.
 	Response      []byte `json:"response,omitempty"`
 	CompareFailed bool   `json:"compare_failed,omitzero"`
 	// Final marks a dead message that must never be retried, for example because it was redriven.
@@ -113,11 +114,12 @@ type Item struct {
 	PayloadBytes        uint64 `json:"payload_bytes,omitzero"`
 	Retried             bool   `json:"retried,omitzero"`
 	NeverSent           bool   `json:"never_sent,omitzero"`
-	// RedrivenAs is the new key under which an operator has sent the message again, and RedriveKey the
-	// idempotency key of that operator's request.
+	// RedrivenAs is the new key under which an operator has sent the message again, and RedriveKey
+	// the idempotency key of that operator's request.
 	RedrivenAs Text   `json:"redriven_as,omitzero"`
 	RedriveKey string `json:"redrive_key,omitzero"`
-	// ReplacedBy is the fingerprint of the corrected body that an operator has admitted in its place.
+	// ReplacedBy is the fingerprint of the corrected body that an operator has admitted in its
+	// place.
 	ReplacedBy Hex `json:"replaced_by,omitempty"`
 }
 

@@ -36,8 +36,8 @@ func (h *requestHandler) admit(creds access.Credentials, command *fsm.Command) e
 }
 
 // admitCommand is like admit, but also allows only one removal of a user or token to be in flight
-// at a time. Two concurrent removals could each pass the lockout check by relying on credentials that
-// the other removal deletes.
+// at a time. Two concurrent removals could each pass the lockout check by relying on credentials
+// that the other removal deletes.
 //
 // Unless it returns an error, the caller must reply through the returned function, which lets the
 // next removal start.

@@ -97,8 +97,8 @@ func (k *Keys) accept(c net.Conn, config func() *tls.Config) (net.Conn, error) {
 	return rest, nil
 }
 
-// Allows reports whether a connection is allowed. A connection is allowed if it uses TLS or if TLS is
-// not required.
+// Allows reports whether a connection is allowed. A connection is allowed if it uses TLS or if TLS
+// is not required.
 func (k *Keys) Allows(c net.Conn) bool {
 	_, encrypted := c.(*tls.Conn)
 	return encrypted || !k.RefusesPlain()

@@ -1,5 +1,5 @@
-// Server runs real nodes with in-memory storage. For each line of input, it starts a one-node cluster
-// on a free loopback port, and prints its address. It exits at the end of its input.
+// Server runs real nodes with in-memory storage. For each line of input, it starts a one-node
+// cluster on a free loopback port, and prints its address. It exits at the end of its input.
 package main
 
 import (

@@ -111,7 +111,9 @@ func (r *Record) WithoutResult() *Record {
 		return r
 	}
 	next := *r
-	next.Result, next.Response, next.ResultGone = nil, nil, true
+	next.Result = nil
+	next.Response = nil
+	next.ResultGone = true
 	return &next
 }
 

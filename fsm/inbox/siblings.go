@@ -44,7 +44,9 @@ func (d *decider) closeSiblings(fingerprint string, match func(*DeadLetter) bool
 			continue
 		}
 		next := *letter
-		next.Retried, next.NeverSent, next.Serial = false, false, d.newSerial()
+		next.Retried = false
+		next.NeverSent = false
+		next.Serial = d.newSerial()
 		if next.Reason == ReasonRejected {
 			next.Reason = ReasonResolved
 		}

@@ -74,7 +74,8 @@ func (e *engine) idle(s *stream) bool {
 		return false
 	}
 	identityMustChange := e.needsIdentity() || e.fromOldCluster(e.id)
-	return !identityMustChange && !e.closing && !e.verifyCluster
+	awaitsProbe := e.id != nil && e.id.resumed
+	return !identityMustChange && !awaitsProbe && !e.closing && !e.verifyCluster
 }
 
 // next returns when the first call is due, or the zero time if there is none or it does not fit.

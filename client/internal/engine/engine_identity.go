@@ -32,6 +32,8 @@ type identity struct {
 	// probe is the request that checks whether the journal is outdated.
 	resumed bool
 	probe   *call
+	// earlierProbe is the probe that the previous process left unresolved, or nil.
+	earlierProbe *call
 	// confirmed is the send time of the latest request that is known to have restarted the TTL in
 	// the cluster.
 	confirmed time.Time

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"errors"
 	"slices"
 	"time"
@@ -107,6 +108,9 @@ func (e *engine) restoreCall(r journal.Request) {
 	c.attempts.lost = true // The previous process may have sent the request.
 	e.orphan(c)
 	e.writeRetries.add(c, time.Time{})
+	if c.isProbe() {
+		e.id.earlierProbe = c
+	}
 	if c.label != "" {
 		e.recorder.labeled[c.label] = c
 	}
@@ -142,14 +146,26 @@ func (w *window) restore(s *journal.State) {
 // is sent, under this registration or the next, until the probe finishes.
 func (f *frame) probe() {
 	id := f.engine.id
-	if id.probe != nil || f.engine.deregistering || !id.window.hasCapacity() || !f.hasCapacity(frameOverhead) {
+	// An earlier process's probe may have taken the only sequence number that exposes the copy.
+	awaitsEarlierProbe := id.earlierProbe != nil && !id.earlierProbe.finished
+	if id.probe != nil || awaitsEarlierProbe || f.engine.deregistering {
+		return
+	}
+	if !id.window.hasCapacity() || !f.hasCapacity(frameOverhead) {
 		return
 	}
 	emptyTxn := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: &kvoncev1.Txn{}}}
 	id.probe = newCommand(kindWrite, Command{Op: "resume", Proto: emptyTxn})
+	copy(id.probe.salt, probeSaltPrefix)
 	f.engine.orphan(id.probe)
 	f.assignAndSend(id.probe)
 }
+
+// probeSaltPrefix lets the next process recognize a probe in the journal. The rest of the salt stays
+// random, so that two copies of a journal send different probes.
+var probeSaltPrefix = []byte("(probe) ")
+
+func (c *call) isProbe() bool { return bytes.HasPrefix(c.salt, probeSaltPrefix) }
 
 const outdatedMessage = "the journal is an outdated copy that lacks later requests; " +
 	"check which were applied, then remove it; a new journal repeats every label"
@@ -184,7 +200,7 @@ func outdatedBy(c *call, r *kvoncev1.Response) kvoncev1.Code {
 		return code
 	case code == kvoncev1.Code_CLIENT_EXPIRED && r.GetOutcome() == kvoncev1.Outcome_UNKNOWN:
 		return kvoncev1.Code_STALE_SEQUENCE // The client has already acknowledged this sequence number.
-	case c == c.identity.probe && r.GetOutcome() == kvoncev1.Outcome_APPLIED:
+	case c.isProbe() && r.GetOutcome() == kvoncev1.Outcome_APPLIED:
 		// The probe is only a cancellation, so the applied request must be a different one.
 		return kvoncev1.Code_SEQUENCE_REUSED
 	}

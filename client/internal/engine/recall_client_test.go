@@ -151,6 +151,65 @@ func TestRecallDoesNotTrustAnOutdatedJournal(t *testing.T) {
 	})
 }
 
+// The first probe has used up the sequence number that exposes the copy, so a second one finds nothing.
+func TestOutdatedJournalIsDetectedAfterACrashDuringItsProbe(t *testing.T) {
+	for name, expires := range map[string]bool{"registered": false, "expired": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f, path, old := newFakeCluster(t, 1), journalPath(t), journalPath(t)
+				c := f.open(WithJournal(path))
+				require.NoError(t, err1(incr(testCtx(t), c, "a")))
+				copyFile(t, path, old)
+				require.NoError(t, err1(incr(testCtx(t), c, "b")))
+				crash(t, c)
+
+				late := make(chan struct{})
+				f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action {
+					const sequenceOfB = 2
+					if r.GetCancel().GetSequence() == sequenceOfB {
+						return fake.Action{Apply: true, Until: late}
+					}
+					return fake.Serve
+				})
+				c = f.open(WithJournal(old))
+				time.Sleep(10 * time.Millisecond)
+				crash(t, c)
+
+				if expires {
+					f.Registry.Expire()
+				}
+				time.AfterFunc(10*time.Millisecond, func() { close(late) })
+				testclient.RequireRecallUnknown(testCtx(t), t, f.open(WithJournal(old)), "b", ErrJournalOutdated)
+			})
+		})
+	}
+}
+
+func TestCurrentJournalResumesPromptlyAfterACrashDuringItsProbe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, path := newFakeCluster(t, 1), journalPath(t)
+		c := f.open(WithJournal(path))
+		require.NoError(t, err1(incr(testCtx(t), c, "a")))
+		crash(t, c)
+
+		late := make(chan struct{})
+		f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action {
+			if fake.IsCancel(r) {
+				return fake.Action{Apply: true, Until: late}
+			}
+			return fake.Serve
+		})
+		c = f.open(WithJournal(path))
+		time.Sleep(10 * time.Millisecond)
+		crash(t, c)
+
+		time.AfterFunc(10*time.Millisecond, func() { close(late) })
+		_, found, err := f.open(WithJournal(path)).Recall(within(t, 100*time.Millisecond), "b")
+		require.NoError(t, err)
+		require.False(t, found)
+	})
+}
+
 func TestRecallNeverReportsAnErrorAsAnUnusedLabel(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	_, err := testclient.RecallUsed(testCtx(t), t, f.open(), "a")

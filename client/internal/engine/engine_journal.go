@@ -148,7 +148,10 @@ func (f *frame) probe() {
 	id := f.engine.id
 	// An earlier process's probe may have taken the only sequence number that exposes the copy.
 	awaitsEarlierProbe := id.earlierProbe != nil && !id.earlierProbe.finished
-	if id.probe != nil || awaitsEarlierProbe || f.engine.deregistering {
+	// Close no longer waits once the last call has finished, and would report a new probe as
+	// unresolved.
+	tooLate := f.engine.deregistering || (f.engine.closing && f.engine.open == 0)
+	if id.probe != nil || awaitsEarlierProbe || tooLate {
 		return
 	}
 	if !id.window.hasCapacity() || !f.hasCapacity(frameOverhead) {

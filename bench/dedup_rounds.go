@@ -44,8 +44,8 @@ func parseDedup(args []string) (o dedupOptions, err error) {
 	fs.DurationVar(&o.duration, "duration", time.Minute, "duration with 256 messages in flight; with one, at most 10s")
 	fs.DurationVar(&o.batches, "batches", 20*time.Second, "duration of each load with batches; 0 skips them")
 	fs.Int64Var(&o.stored, "stored", 10_000_000, "records that kvonce stores before its last measurement; 0 skips it")
-	leased := fs.Bool("lease", false, "let kvonce's handler take the default lease, instead of using WithoutLease")
-	names := fs.String("peers", "etcd,postgres,valkey,valkey-pipelined", "the systems to compare kvonce with")
+	names := fs.String("peers", "kvonce-leased,etcd,postgres,valkey,valkey-pipelined",
+		"the systems to compare kvonce's WithoutLease with; kvonce-leased has the default handler")
 	o.defineDir(fs)
 	_ = fs.Parse(args) // exits on an error
 	o.rows = strings.Split(*rows, ",")
@@ -53,9 +53,6 @@ func parseDedup(args []string) (o dedupOptions, err error) {
 		return o, err
 	}
 	o.systems = slices.Clone(deduplicators[:1])
-	if *leased {
-		o.systems[0].start = starter(systems[0], newLeasedKvonceInbox)
-	}
 	for name := range strings.FieldsFuncSeq(*names, func(r rune) bool { return r == ',' || r == ' ' }) {
 		i := slices.IndexFunc(deduplicators, func(d deduplicator) bool { return d.name == name })
 		if i < 1 {

@@ -42,6 +42,7 @@ type deployment struct {
 // deduplicators lists the compared systems. Ratios divide the first by each of the others.
 var deduplicators = []deduplicator{
 	{name: "kvonce", writes: true, upkeep: seals, prepare: builder(systems[0]), start: starter(systems[0], newKvonceInbox)},
+	{name: "kvonce-leased", upkeep: seals, prepare: builder(systems[0]), start: starter(systems[0], newLeasedKvonceInbox)},
 	// The flag lifts etcd's limit of 128 operations, so that it can use any batch size.
 	{name: "etcd", writes: true, prepare: builder(systems[1]),
 		start: starter(systems[1].withFlags("--max-txn-ops=2048"), newEtcdMarkers)},

@@ -27,6 +27,9 @@ var errWriterFailed = errors.New("the export accepts no more items")
 // Stop the workers first. Unless options.Live is set, Export takes at least a second, and fails if the
 // consumer's rows change meanwhile or a running handler commits. It cannot detect an idle worker. It
 // returns [consume.ErrNotFound] if the consumer has no rows.
+//
+// Export reads whole tables in one transaction, so it needs a connection without a short statement
+// timeout. It omits the failure count of a message that is still being retried.
 func (x *Inbox) Export(ctx context.Context, w io.Writer, options inboxfile.ExportOptions) (uint64, error) {
 	if w == nil {
 		return 0, failure(codeInvalidArgument, "the writer must not be nil")

@@ -50,7 +50,7 @@ func TestPagesNamedByReleasesExist(t *testing.T) {
 	for _, page := range []string{
 		"concepts/message-keys", "operations/backup", "operations/capacity", "operations/containers",
 		"operations/incidents", "operations/install", "operations/monitoring", "operations/network", "operations/recovery",
-		"operations/troubleshooting", "reference/errors", "sql/growth", "sql/spring-inbox",
+		"operations/troubleshooting", "reference/errors", "sql/growth",
 	} {
 		assert.FileExists(t, doctest.Path(t, "docs/"+page+".md"))
 	}

@@ -9,7 +9,7 @@
     <version>0.11.0-dev</version>
   </parent>
   <artifactId>kvonce-spring-boot-testing</artifactId>
-  <description>An application that is tested as docs/sql/spring-testing.md shows. Only .ci/spring builds it,
+  <description>An application that is tested as docs/sql/spring.md shows. Only .ci/spring builds it,
     after copying the scripts of the inbox and the outbox to its migrations.</description>
 
   <properties>

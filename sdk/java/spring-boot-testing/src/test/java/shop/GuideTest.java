@@ -11,14 +11,11 @@ import org.junit.jupiter.api.Test;
 
 class GuideTest {
     @Test
-    void quotesTheTestedFiles() throws IOException {
-        String sources = Files.readString(Path.of("pom.xml"))
-                + Files.readString(Path.of("src/test/java/shop/TestDatabase.java"))
-                + Files.readString(Path.of("src/test/java/shop/SliceTest.java"))
-                + Files.readString(Path.of("src/test/java/shop/ShopTest.java"));
-        String guide = Files.readString(Path.of("../../../docs/sql/spring-testing.md"));
-        List<String> blocks = Pattern.compile("(?ms)^ *```(?:java|xml)\n(.*?)^ *```$").matcher(guide).results()
-                .map(block -> block.group(1)).toList();
-        assertThat(blocks).hasSize(4).allSatisfy(block -> assertThat(sources).containsIgnoringWhitespaces(block));
+    void quotesTheTestedDependency() throws IOException {
+        String pom = Files.readString(Path.of("pom.xml"));
+        String guide = Files.readString(Path.of("../../../docs/sql/spring.md"));
+        List<String> blocks = Pattern.compile("(?ms)<!-- test: testing -->\n *```xml\n(.*?)^ *```$")
+                .matcher(guide).results().map(block -> block.group(1)).toList();
+        assertThat(blocks).hasSize(1).allSatisfy(block -> assertThat(pom).containsIgnoringWhitespaces(block));
     }
 }

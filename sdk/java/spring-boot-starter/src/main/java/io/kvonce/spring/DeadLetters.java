@@ -21,7 +21,21 @@ public final class DeadLetters {
     /**
      * Gives each dead letter of a consumer one attempt, and waits for the end. Nothing is
      * republished, so other consumers see nothing. It is safe to repeat a replay, and to run it
-     * while the listener is running. A letter that is not applied stays where it is.
+     * while the listener is running. A letter that is not applied stays where it is. RabbitMQ's
+     * applied and duplicate letters are deleted. The outcomes are:
+     *
+     * <ul>
+     *   <li>{@code applied}, {@code duplicate}: the message has taken effect, once.
+     *   <li>{@code stale}, {@code filtered}: a newer message or a filter has made it needless.
+     *   <li>{@code failed}, {@code conflict}, {@code dead}, {@code uncertain}: it still cannot be
+     *       applied, and the log gives the reason.
+     *   <li>{@code follow_up_failed}: it was applied, but its work after the commit may be missing.
+     *   <li>{@code not_deduplicated}: it belongs to a default handler without {@link Once}, which a
+     *       replay does not run. Publish it again.
+     *   <li>{@code too_old}: its key may have expired. Publish it again only if it was not applied.
+     *   <li>{@code other_consumer}, {@code unlabeled}: its headers do not name this listener, for
+     *       example because the broker moved it.
+     * </ul>
      *
      * @param consumer the name in {@link Once#consumer}
      * @return the number of letters by outcome, such as {@code applied} or {@code too_old}

@@ -30,8 +30,8 @@ final class DefaultHandlerWarning implements Inbox.ListenerCheck {
         List<MessageListenerContainer> candidates = candidates(group);
         if (!candidates.isEmpty() && candidates.stream().allMatch(DefaultHandlerWarning::hasDefaultHandler)) {
             LOG.warn("A Kafka listener of group {} calls Inbox.once with Spring's default error handler, which drops "
-                    + "a record after 10 attempts, even in a database outage; use the container factory in "
-                    + "docs/sql/spring-inbox.md", group);
+                    + "a record after 10 attempts, even in a database outage; use a recipe from "
+                    + "docs/sql/spring.md#use-the-inbox-bean", group);
         }
     }
 

@@ -28,7 +28,8 @@ public record KvonceProperties(@DefaultValue("true") boolean enabled, @DefaultVa
      * @param maxAttempts Number of counted failures after which a message is dead-lettered.
      * @param initialDelay First wait after a failure, which doubles with each attempt.
      * @param maxDelay Longest wait between attempts.
-     * @param maxOutage How long a message's network errors and timeouts do not count.
+     * @param maxOutage How long a message's network errors and timeouts do not count. A restart
+     *     resets this time, and in cluster mode also the failure count.
      */
     public record Retry(@DefaultValue("20") int maxAttempts, @DefaultValue("1s") Duration initialDelay,
             @DefaultValue("1m") Duration maxDelay, @DefaultValue("1h") Duration maxOutage) {
@@ -51,7 +52,8 @@ public record KvonceProperties(@DefaultValue("true") boolean enabled, @DefaultVa
      * @param cleanupInterval Time between deletions of expired keys, or 0 for none.
      * @param schema PostgreSQL schema or MySQL database of the tables. By default, each connection chooses.
      * @param onMismatch What happens if a service asks for a higher isolation level or another tenant
-     *     than the listener's transaction has.
+     *     than the listener's transaction has. Use "warn" only for a harmless case, such as an
+     *     aspect that routes reads to a replica.
      */
     public record Sql(@DefaultValue("false") boolean createSchema, @DefaultValue("kvonce_inbox") String tablePrefix,
             @DefaultValue("14d") @DurationUnit(ChronoUnit.DAYS) Duration retention,
@@ -72,8 +74,9 @@ public record KvonceProperties(@DefaultValue("true") boolean enabled, @DefaultVa
     /**
      * Settings for cluster mode.
      *
-     * @param endpoints HTTP addresses of the nodes.
-     * @param token Token for a cluster with authentication.
+     * @param endpoints HTTP addresses of the nodes. A Client bean can replace these settings.
+     * @param token Token for a cluster with authentication. Its role needs --write-messages for the
+     *     consumer.
      * @param caFile Path of a PEM file with the certificate authorities to trust.
      * @param timeout Time limit of a call to the cluster, including its retries.
      * @param lease How long a crashed process blocks a message. The default is the cluster's.

@@ -19,7 +19,25 @@ import java.lang.annotation.Target;
  *
  * <p>Expressions use SpEL. They can refer to a parameter by name ({@code #payment}) or by position
  * ({@code #p0}), to the text of a header as {@code #headers['name']}, and to a bean as {@code @name}.
- * Their results must be strings, numbers, UUIDs, enum constants or byte arrays.
+ * Their results must be strings, numbers, UUIDs, enum constants or byte arrays. A header that is
+ * not UTF-8 appears in hexadecimal.
+ *
+ * <p>In a class-level listener, annotate each handler, with its own consumer and the same
+ * {@link #deadLetters}. Only a default handler may omit the annotation. A Kafka tombstone is
+ * dead-lettered unless the parameter has {@code @Payload(required = false)}, and so is a batch from
+ * {@code BatchingRabbitTemplate}.
+ *
+ * <p>The container's interceptor, filter and advice run in every attempt, and in a replay. A
+ * waiting Kafka partition is paused, and resuming it also ends the application's own pause. Records
+ * are deserialized after the poll, so a {@code ConsumerInterceptor} sees bytes. Logs have the MDC
+ * keys {@code kvonce.consumer}, {@code kvonce.key} and {@code kvonce.correlation}.
+ *
+ * <p>The commit waits for the brokers to confirm the method's sends, for up to 10 s in SQL mode.
+ * Kafka's callbacks run on a thread of the starter, after the commit if it has waited for their
+ * send. RabbitMQ's {@code ConfirmCallback} precedes the commit. Each send of a
+ * {@code RabbitTemplate} waits separately, unless it is inside {@code invoke} and
+ * {@code spring.rabbitmq.publisher-confirm-type} is {@code simple}. That template's
+ * {@code getConnectionFactory} returns a proxy, so inject the factory instead of casting it.
  */
 @Documented
 @Target(ElementType.METHOD)
@@ -51,13 +69,17 @@ public @interface Once {
 
     /**
      * {@return the topic or queue for dead letters} It may contain property placeholders. The
-     * default is {@code TOPIC-dlt} or {@code QUEUE.dlq}.
+     * default is {@code TOPIC-dlt} or {@code QUEUE.dlq}, and a {@code topicPattern} has none. A
+     * dead letter has the original bytes and headers, the {@code kvonce-*} headers, and those of
+     * Spring's recoverers, with a shortened stack trace.
      */
     String deadLetters() default "";
 
     /**
      * {@return the exceptions that dead-letter a message at once} Subclasses and causes match too.
-     * The outermost match in the chain of causes decides, and then the most specific class.
+     * The outermost match in the chain of causes decides, and then the most specific class. An
+     * outage of the inbox's database is never final. On MySQL and SQLite, do not list the exception
+     * for a missing entity, because Hibernate can return none after a deadlock or a lock timeout.
      */
     Class<? extends Throwable>[] giveUpOn() default {};
 
@@ -72,7 +94,9 @@ public @interface Once {
 
     /**
      * {@return how long the downstream system keeps idempotency keys, such as {@code 24h}} In
-     * cluster mode, the method may run again during that time.
+     * cluster mode, the method may run again during that time. Any failed attempt may have had its
+     * effect, so the message becomes uncertain when its attempts or the window end, or after
+     * {@code GiveUp}.
      */
     String idempotencyWindow() default "";
 

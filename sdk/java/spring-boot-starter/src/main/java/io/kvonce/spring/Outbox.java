@@ -45,7 +45,8 @@ public final class Outbox {
     /**
      * Stores an event in the current transaction. If it has an order key, JPA first writes its pending
      * changes, so that their row locks keep the events in order. With {@code kvonce.enabled=false}, the
-     * event is also published as an application event, for tests.
+     * event is also published as an application event, for tests. With Micrometer Tracing, the
+     * trace context is added to the headers, unless they have a {@code traceparent} or B3 header.
      *
      * @throws KvonceException if there is no open transaction on the outbox's database, or the event is
      *     invalid or cannot be stored. An open transaction is then marked rollback-only.

@@ -20,7 +20,8 @@ import org.springframework.util.Assert;
  * @param relay Whether this instance runs the relay. If not, another one must.
  * @param exchange RabbitMQ exchange. With the default exchange, an event's topic is the name of a queue.
  * @param allowUnroutable Whether RabbitMQ may discard an event for which no queue is bound.
- * @param concurrency Number of events that are published at a time from each database.
+ * @param concurrency Number of events that are published at a time from each database, up to 1000.
+ *     Each needs a thread, and on RabbitMQ a channel.
  * @param publishTimeout How long the relay waits for the broker's confirmation.
  * @param pollInterval How often an idle relay looks for events.
  * @param maxEventBytes Size limit of an event, which must be below the broker's.

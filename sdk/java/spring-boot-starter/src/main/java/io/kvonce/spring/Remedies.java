@@ -18,7 +18,7 @@ final class Remedies {
                 .replace("withSchema", "kvonce.sql.schema")
                 .replace("call createSchema", "set kvonce.sql.create-schema=true");
         if (isUnsupportedDatabase(error)) {
-            message += "; in tests, use an embedded PostgreSQL (docs/sql/spring-testing.md), or set "
+            message += "; in tests, use an embedded PostgreSQL (docs/sql/spring.md#test-your-application), or set "
                     + "kvonce.enabled=false, which leaves deduplication untested";
         } else if (message.contains("create table")) {
             message += "; migrate with a script in io/kvonce/sql/, or set kvonce.sql.create-schema=true";

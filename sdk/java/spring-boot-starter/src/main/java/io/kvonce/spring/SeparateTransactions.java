@@ -57,7 +57,7 @@ final class SeparateTransactions {
             // For the listener's data source, another JPA manager throws an exception instead.
             plan.method().warnOnce(participant + " uses another transaction manager" + CONSEQUENCE,
                     "unless that is intended, name that manager in the listener's @Transactional, after you have "
-                            + "copied the inbox's keys to its database (docs/sql/spring-inbox.md#services)");
+                            + "copied the inbox's keys to its database (docs/sql/spring.md#services)");
         }
     }
 

@@ -35,7 +35,7 @@ record TransactionPlan(OnceMethod method, TransactionDefinition definition, Plat
     /** Adding the annotation changes what JPA services see, so the error explains both remedies. */
     private static final String UNDECLARED_REMEDIES = """
             choose one of two remedies, because adding the annotation alone can lose an update \
-            (docs/sql/spring-inbox.md#choose-the-transaction).
+            (docs/sql/spring.md#choose-the-transaction).
             1. To keep the services' separate transactions, replace @Once with Inbox.once in each service that \
             writes, each with its own consumer name. A new name lacks the old keys, so drain the queue or copy \
             the keys first.

@@ -33,9 +33,9 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
         super(new RabbitBroker());
     }
 
-    private static List<String> blocks(String page, String language) throws IOException {
+    private static List<String> blocks(String language) throws IOException {
         return Pattern.compile("(?ms)^<!-- test: adoption -->\n```" + language + "\n(.*?)^```$")
-                .matcher(Files.readString(Path.of("../../../docs/sql", page))).results()
+                .matcher(Files.readString(Path.of("../../../docs/sql/spring.md"))).results()
                 .map(block -> block.group(1)).toList();
     }
 
@@ -43,14 +43,13 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
     void guideQuotesTheTests() throws IOException {
         Path tests = Path.of("src/test/java/io/kvonce/spring");
         String sources = Files.readString(tests.resolve("TenantTest.java"))
-                + Files.readString(tests.resolve("ErrorHandlingTest.java"))
-                + Files.readString(tests.resolve("UnawaitedReplyTest.java"));
-        assertThat(blocks("spring-inbox.md", "java")).hasSize(3).allSatisfy(block -> assertThat(sources)
+                + Files.readString(tests.resolve("ErrorHandlingTest.java"));
+        assertThat(blocks("java")).hasSize(2).allSatisfy(block -> assertThat(sources)
                 .containsIgnoringWhitespaces(block.replaceFirst("^@Once\\(consumer.*", "")));
     }
 
     private static String disabled() throws IOException {
-        return blocks("spring-testing.md", "properties").get(0);
+        return blocks("properties").get(0);
     }
 
     @Test
@@ -67,7 +66,8 @@ class AdoptionTest extends WithBroker<RabbitBroker> {
     @Test
     void canBeDisabledForTestsWithoutServers() throws Exception {
         assertThatThrownBy(() -> start(KafkaTest.Plain.class, H2))
-                .hasStackTraceContaining("in tests, use an embedded PostgreSQL (docs/sql/spring-testing.md)");
+                .hasStackTraceContaining("in tests, use an embedded PostgreSQL "
+                        + "(docs/sql/spring.md#test-your-application)");
         start(KafkaTest.Plain.class, (disabled() + H2 + "\nspring.kafka.listener.auto-startup=false"
                 + "\nkvonce.cluster.token-file=absent"
                 + "\nkvonce.cluster.endpoints=" + server("HTTP")).split("\n"));

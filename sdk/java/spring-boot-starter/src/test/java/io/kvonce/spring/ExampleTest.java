@@ -16,11 +16,12 @@ import org.springframework.util.function.ThrowingFunction;
 
 class ExampleTest extends Servers {
     private static final Path ROOT = Path.of("../../..");
-    private static final String GUIDE = "spring.md";
+    /** Other tests read the blocks that have these markers. */
+    private static final String NOT_CLAIMED = "(?<!test: (?:adoption|remedies|recipe|testing) -->\n)";
 
-    private static List<String> blocks(String page, String languages) throws IOException {
-        return Pattern.compile("(?ms)^ *```(?:" + languages + ")\n(.*?)^ *```$")
-                .matcher(Files.readString(ROOT.resolve("docs/sql/" + page))).results()
+    private static List<String> blocks(String languages) throws IOException {
+        return Pattern.compile("(?ms)" + NOT_CLAIMED + "^ *```(?:" + languages + ")\n(.*?)^ *```$")
+                .matcher(Files.readString(ROOT.resolve("docs/sql/spring.md"))).results()
                 .map(block -> block.group(1)).toList();
     }
 
@@ -30,21 +31,21 @@ class ExampleTest extends Servers {
         try (Stream<Path> files = Files.walk(ROOT.resolve("examples/spring/src"))) {
             files.filter(Files::isRegularFile).map(ThrowingFunction.of(Files::readString)).forEach(example::append);
         }
-        assertThat(blocks(GUIDE, "java|xml|properties")).isNotEmpty()
+        assertThat(blocks("java|xml|properties")).isNotEmpty()
                 .allSatisfy(block -> assertThat(example).containsIgnoringWhitespaces(block));
     }
 
     /** The outbox bypasses the converter that adds these headers, and Spring's JSON receivers need them. */
     @Test
     void sampleEventNamesItsType() throws IOException {
-        assertThat(blocks(GUIDE, "java").get(0))
+        assertThat(blocks("java").get(0))
                 .contains("\"Content-Type\", \"application/json\"", "\"__TypeId__\", Payment.class.getName()");
     }
 
     @Test
     void exampleRuns(@TempDir Path directory) throws Exception {
         Path log = directory.resolve("log");
-        String run = blocks(GUIDE, "sh").stream().flatMap(String::lines).filter(line -> line.startsWith("java "))
+        String run = blocks("sh").stream().flatMap(String::lines).filter(line -> line.startsWith("java "))
                 .findFirst().orElseThrow();
         ProcessBuilder command = new ProcessBuilder(run.split(" ")).directory(ROOT.toFile())
                 .redirectErrorStream(true).redirectOutput(log.toFile());
@@ -54,7 +55,7 @@ class ExampleTest extends Servers {
         Process process = command.start();
         try {
             eventually(() -> assertThat(Files.readString(log))
-                    .contains(blocks(GUIDE, "text").get(0).lines().toList()).contains("receipt for p-1"));
+                    .contains(blocks("text").get(0).lines().toList()).contains("receipt for p-1"));
             assertThat(database.queryForObject("SELECT balance FROM accounts", Long.class)).isEqualTo(750);
             process.destroy();
             assertThat(process.waitFor(2, TimeUnit.MINUTES)).isTrue();

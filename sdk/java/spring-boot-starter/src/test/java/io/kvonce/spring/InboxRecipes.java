@@ -44,7 +44,12 @@ import org.springframework.stereotype.Service;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.util.backoff.FixedBackOff;
 
-/** The samples of docs/sql/spring-inbox.md, and the application's classes that they assume. */
+/**
+ * The recipes of docs/sql/spring.md#use-the-inbox-bean, and the application's classes that they
+ * assume. The factories ignore Boot's {@code listener.*} properties, so set options such as the
+ * concurrency on the factory. A message is dead-lettered after {@code kvonce.retry.max-attempts}
+ * attempts, {@code kvonce.retry.initial-delay} apart.
+ */
 final class InboxRecipes {
     private InboxRecipes() {
     }
@@ -82,6 +87,7 @@ final class InboxRecipes {
         }
     }
 
+    /** Create the topic TOPIC-dlt, or a failed record blocks its consumer. */
     @Configuration
     static class KafkaSetup {
         private static final Logger LOG = LoggerFactory.getLogger(KafkaSetup.class);
@@ -151,6 +157,7 @@ final class InboxRecipes {
             acknowledgment.acknowledge();
         }
 
+        /** Call this in order: after its exception, Spring commits the earlier records' offsets. */
         private void applyAlone(ConsumerRecord<byte[], byte[]> record) {
             try {
                 payments.apply(record.value());
@@ -185,6 +192,7 @@ final class InboxRecipes {
 
     @Configuration
     static class RabbitSetup {
+        /** For an existing queue, remove this bean, and apply its settings with a policy. */
         @Bean
         Declarables paymentQueues(@Value("${payments.queue}") String queue) {
             return new Declarables(QueueBuilder.durable(queue + ".dlq").build(), QueueBuilder.durable(queue).quorum()
@@ -219,6 +227,7 @@ final class InboxRecipes {
         }
     }
 
+    /** Retries in the process, because each requeue counts toward the queue's delivery limit. */
     @Component
     record RabbitPayments(Payments payments, KvonceProperties kvonce) {
         private static final Logger LOG = LoggerFactory.getLogger(RabbitPayments.class);

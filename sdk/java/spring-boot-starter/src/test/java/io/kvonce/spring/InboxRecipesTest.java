@@ -228,10 +228,9 @@ class InboxRecipesTest extends Servers {
 
     @Test
     void guidePrintsTheTestedSamples() throws IOException {
-        String samples = Files.readString(Path.of("src/test/java/io/kvonce/spring/InboxRecipes.java"))
-                .replace("static class", "class");
-        assertThat(Pattern.compile("(?ms)(?<! -->\n)^```java\n(.*?)^```$")
-                .matcher(Files.readString(Path.of("../../../docs/sql/spring-inbox.md"))).results())
+        String samples = Files.readString(Path.of("src/test/java/io/kvonce/spring/InboxRecipes.java"));
+        assertThat(Pattern.compile("(?ms)^<!-- test: recipe -->\n```java\n(.*?)^```$")
+                .matcher(Files.readString(Path.of("../../../docs/sql/spring.md"))).results())
                 .isNotEmpty().allSatisfy(block -> assertThat(samples).containsIgnoringWhitespaces(block.group(1)));
     }
 }

@@ -220,13 +220,13 @@ class JpaServicesTest extends WithBroker<RabbitBroker> {
     }
 
     @Test
-    void guideQuotesBothRemedies() throws IOException {
+    void guideQuotesTheSharedTransaction() throws IOException {
         String source = Files.readString(Path.of("src/test/java/io/kvonce/spring/JpaServicesTest.java"));
-        String guide = Files.readString(Path.of("../../../docs/sql/spring-inbox.md"));
+        String guide = Files.readString(Path.of("../../../docs/sql/spring.md"));
         List<String> methods = Pattern.compile("(?ms)^<!-- test: remedies -->\n```java\n(.*?)^```$")
                 .matcher(guide).results()
                 .flatMap(block -> Pattern.compile("\n\n").splitAsStream(block.group(1)))
                 .toList();
-        assertThat(methods).hasSize(5).allSatisfy(method -> assertThat(source).containsIgnoringWhitespaces(method));
+        assertThat(methods).hasSize(2).allSatisfy(method -> assertThat(source).containsIgnoringWhitespaces(method));
     }
 }

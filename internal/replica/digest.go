@@ -237,6 +237,7 @@ func (a *digestChecker) digestOf(ctx context.Context, s raft.Server, index uint6
 
 // Digest returns the state digest after the entry at index, if that digest is still retained. The
 // leader calls this method, and sets the alarm argument if its last comparison found a mismatch.
+// Followers need the alarm because the next leader must not send snapshots either.
 func (r *Replica) Digest(index uint64, alarm bool) (sum uint64, known bool) {
 	r.digestCheck.setMismatch(alarm)
 	return r.machine.digests.at(index)

@@ -88,7 +88,8 @@ ON DUPLICATE KEY UPDATE expires_at = IF(state IN ('done', 'stale') AND expires_a
 -- name: import_keys_read mysql
 SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})
 
--- The empty fingerprint matches every message.
+-- The empty fingerprint matches every message. The parameters are the row ID, the consumer, the
+-- key, the batch's token, the result and the retention.
 -- name: import_keys_row postgres
 (?, ?, ?, '', 'done', ?, ?, {now} + ?)
 -- name: import_keys_row mysql sqlite
@@ -101,6 +102,7 @@ SELECT id, token, state FROM kvonce_inbox_messages WHERE id IN ({ids})
 --
 -- The record is the consumer's row for the empty key in the failures table. It has the retention in
 -- "failures", the time of the last raise in "crashes", and what the older rows lack in "lost".
+-- A cleanup first runs add_retention, set_retention and find_raises.
 -- name: add_retention postgres
 INSERT INTO kvonce_inbox_failures (id, consumer, message_key, failures, expires_at)
 SELECT ?, ?, '', 1209600000, {now} + 1209600000 WHERE {retention} <> 1209600000 ON CONFLICT (id) DO NOTHING
@@ -168,6 +170,10 @@ DELETE FROM {table} WHERE id = ANY (ARRAY(
 DO 'BEGIN SET LOCAL citus.enable_deadlock_prevention = off;
   SET LOCAL citus.propagate_set_commands = local; SET LOCAL lock_timeout = 1000; END'
 
+-- Run the check_ statements before the first attempt. Create the tables only if check_exists or
+-- check_version finds something missing. On PostgreSQL, hold the lock
+-- pg_advisory_xact_lock(7742362191276172133) meanwhile.
+--
 -- This statement fails on any other kind of database.
 -- name: check_dialect postgres
 SELECT current_setting('server_version')

@@ -53,6 +53,7 @@ func main() {
 }
 
 // recordLatest never replaces a recording, because tests rely on the bytes that were committed.
+// To record a release again, delete its directory.
 func recordLatest(ctx context.Context) error {
 	releasedDir, err := filepath.Abs("internal/testkit/released")
 	if err != nil {

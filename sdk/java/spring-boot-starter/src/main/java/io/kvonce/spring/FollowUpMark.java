@@ -17,6 +17,8 @@ import org.slf4j.LoggerFactory;
 /**
  * The result of a key whose follow-ups may not have finished. It commits with the key, so that the
  * redelivery after a crash can report them. docs/reference/stored-formats.md describes its bytes.
+ * A duplicate that finds the mark becomes a FOLLOW_UP_FAILED dead letter if it has the same
+ * position. On RabbitMQ, so does a duplicate that is redelivered or replayed.
  *
  * @param position the text of the {@link Position} that applied the message
  */

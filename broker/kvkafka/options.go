@@ -23,6 +23,9 @@ const (
 // transactions, commits every second, fetches at most 4 MiB at a time from each broker, and lets a
 // fetch wait for at most 500 ms.
 //
+// With [kgo.ServerSideBalancer], Kafka ignores [kgo.SessionTimeout], and uses the group's
+// consumer.session.timeout.ms instead.
+//
 // [Source.Open] rejects options that could lose records, including your own
 // [kgo.OnPartitionsRevoked] and [kgo.OnPartitionsLost].
 func ClientOptions(opts ...kgo.Opt) []kgo.Opt {

@@ -24,6 +24,11 @@ type PublisherOptions struct {
 	// RequireConsumer also fails an event if the publisher cannot read its stream's settings. That
 	// needs permission to publish to $JS.API.STREAM.INFO.* and $JS.API.CONSUMER.LIST.*. The option
 	// also needs $JS.API.STREAM.NAMES, with which it checks even a stream's first event in advance.
+	//
+	// The check misses a loss for 1 s after a consumer is deleted or the retention changes. Without
+	// this option, it misses one for a minute after the retention changes, and if a consumer is
+	// created between the publisher's first event and its first lookup. It also skips a stream in
+	// another account or domain. If a stream transforms subjects, any consumer satisfies the check.
 	RequireConsumer bool
 	// Logger receives the warnings. The default is [slog.Default].
 	Logger *slog.Logger

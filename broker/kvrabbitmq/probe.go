@@ -11,7 +11,9 @@ import (
 
 var errNodeCheck = errors.New("the node failed a check, so it may have lost its cluster's majority")
 
-// checkNode aborts the session if its node is frozen, or cut off from its cluster.
+// checkNode aborts the session if its node is frozen, or cut off from its cluster. Each check
+// writes about 14 KB on every Khepri node, so an idle worker checks less and less often. With
+// Mnesia, a cut-off node passes the check.
 func (s *session) checkNode(ctx context.Context, queue string, logger *slog.Logger) error {
 	if s.refusesChecks.Load() {
 		return nil

@@ -29,7 +29,14 @@ export interface KafkaSourceOptions extends SourceOptions {
   consumer?: ConsumerGlobalConfig | undefined;
 }
 
-/** Topics for `Consumer.run` and `Consumer.replay`. It cannot check that the dead-letter topic is not compacted. */
+/**
+ * Topics for `Consumer.run` and `Consumer.replay`. It cannot check that the dead-letter topic is
+ * not compacted.
+ *
+ * It ignores the settings for automatic commits and topic creation, and callbacks for rebalances,
+ * commits and delivery reports. With `group.instance.id`, let a stopping `run` return before you
+ * call `process.exit()`, which can otherwise hang.
+ */
 export class KafkaSource extends Source {
   readonly #config: Settings;
   readonly #memberSettings: Settings;

@@ -25,7 +25,12 @@ export interface KafkaSourceOptions extends SourceOptions {
   consumer?: Omit<ConsumerConfig, "groupId"> | undefined;
 }
 
-/** Topics for `Consumer.run` and `Consumer.replay`. */
+/**
+ * Topics for `Consumer.run` and `Consumer.replay`. Prefer `kvonce/confluent-kafka`.
+ *
+ * Keep `enforceRequestTimeout` on, because the source leaves a silent broker after one
+ * `requestTimeout`. KafkaJS needs a codec package for LZ4, zstd and Snappy.
+ */
 export class KafkaSource extends Source {
   readonly #kafka: kafkajs.Kafka;
   readonly #sockets: Sockets;

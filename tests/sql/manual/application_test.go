@@ -95,9 +95,20 @@ func (a *application) link(project string, packages ...string) {
 
 func (a *application) isPython() bool { return a.fence == python.fence }
 
+// sampleBlocks returns a page's samples. The manual prints no worker for KafkaJS, so that one comes
+// from testdata.
+func sampleBlocks(t *testing.T, page, marker string) []doctest.Block {
+	blocks := doctest.Blocks(t, page, marker)
+	if page == consumersGuide && marker == "kafka-worker" {
+		text := doctest.Read(t, "tests/sql/manual/testdata/kafkajs-worker.mjs")
+		blocks = append(blocks, doctest.Block{Marker: marker, Language: node.fence, Text: text})
+	}
+	return blocks
+}
+
 // printed returns a sample in the application's language, with the application's names.
 func (a *application) printed(page, marker string) string {
-	blocks := doctest.Blocks(a.t, page, marker)
+	blocks := sampleBlocks(a.t, page, marker)
 	i := slices.IndexFunc(blocks, func(b doctest.Block) bool { return b.Language == a.fence })
 	require.NotEqual(a.t, -1, i, "%s has no %s sample %q", page, a.fence, marker)
 	return strings.NewReplacer(`"payments`, `"`+a.name, `"debits`, `"`+a.name).Replace(blocks[i].Text)

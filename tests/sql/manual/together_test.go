@@ -78,7 +78,7 @@ func newBank(t *testing.T, s *servers) *bank {
 
 func (b *bank) copyUnedited(page string, markers ...string) {
 	for _, marker := range markers {
-		for _, block := range doctest.Blocks(b.t, page, marker) {
+		for _, block := range sampleBlocks(b.t, page, marker) {
 			comment, _, _ := strings.Cut(block.Text, "\n")
 			b.write(strings.TrimLeft(comment, "#/ "), block.Text)
 		}

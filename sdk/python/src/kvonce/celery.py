@@ -63,6 +63,17 @@ def consumer_task(
 ) -> Any:
     """Add a task that runs `consumer` for its only argument. `options` are those of `app.task`.
 
+    The body is that argument as JSON, and `message.properties` has the original values. The task's
+    result is always None. Its retries wait at least 1 s. An override of `retry()` in a base class
+    must raise or return Celery's `Retry`.
+
+    Celery runs errbacks and failure hooks before a hard `time_limit` kills the handler, so one that
+    waits for the handler's row locks freezes the worker. Set a lower `soft_time_limit` on the task
+    or the app, because a task cannot see the worker's `--soft-time-limit`.
+
+    If the result cannot be stored, Celery rejects a task that is already finished. Its state stays
+    unfinished, and a dead-letter exchange receives a copy.
+
     Args:
         name: The task's name, such as "tasks.debit".
         argument: The name of the task's parameter, and of the field that holds it in a dead letter.

@@ -41,7 +41,12 @@ def subscribe(
     skip_tombstones: bool = False,
     **options: Any,
 ) -> None:
-    """Add a subscriber that runs `consumer` for each record. `options` are those of `broker.subscriber`."""
+    """Add a subscriber that runs `consumer` for each record. `options` are those of `broker.subscriber`.
+
+    A blocking handler runs in a thread. While a record waits for a retry, only its partition is
+    paused. An idle partition that ends with a transaction's marker shows a lag of 1. Compressed
+    topics may need `aiokafka[snappy,lz4,zstd]`.
+    """
     if not isinstance(broker, KafkaBroker):
         raise invalid("broker must be a faststream.kafka.KafkaBroker")
     if not group_id or not dead_letter_topic or dead_letter_topic in topics:

@@ -42,13 +42,38 @@ type Event struct {
 	Node string    `json:"node"`
 	// User is empty if the caller is not authenticated.
 	User string `json:"user"`
-	// Address is the caller's network address.
+	// Address is the caller's network address, or "local" for "kvnode admin" and scheduled backups.
 	Address string `json:"address"`
 	// ClientID is the registered client that sent a write, or 0.
 	ClientID uint64 `json:"client_id,omitempty"`
 	Action   string `json:"action"`
-	// About names the objects that the action applies to. See docs/operations/security.md for the
-	// objects of each action.
+	// About names the objects that the action applies to:
+	//   - "settings set": each setting and value.
+	//   - "role set", "role delete", "user set", "user delete": the name, and its new permissions
+	//     or roles.
+	//   - "token create", "token delete": the user (on creation), and a prefix of the token's hash.
+	//   - "auth enable", "auth disable", "snapshot save", "admin clear-alarm", "admin backup-base",
+	//     "admin backup-off", "clock reset-mark", "inbox pause-all", "inbox resume-all": nothing.
+	//   - "admin backup-resume": the directory of the objects that were set aside, if any.
+	//   - "clients expire": the client IDs.
+	//   - "member" with "add", "update", "promote", "remove" or "transfer-leader": the node and any
+	//     address.
+	//   - "inbox" with "resolve", "retry", "redrive", "discard", "stop" or "unstop": the consumer
+	//     and the message, followed by any verdict, new message key or new fingerprint.
+	//   - "inbox pause", "inbox resume", "inbox consumer": the consumer. The last adds each value
+	//     that was specified, or "default" for a reset.
+	//   - "inbox import", "inbox export": the consumer and the number of items, for each request.
+	//     An import adds how many it imported.
+	//   - "write": all keys of the request, including those that it only compares or reads. The
+	//     range "a..b" excludes b.
+	//   - "message": the consumer, message and keys of a worker's request. A batch has one such
+	//     event per message.
+	//   - "batch": the consumer. A denied batch has only this event.
+	//   - "read", "client", "clients", "clients show", "locks", "settings list": the keys,
+	//     consumer, client ID or path.
+	//
+	// The actions of the last four items are logged only when access is denied. [Options.Writes]
+	// adds writes and messages.
 	About []string `json:"about,omitempty"`
 	// Outcome and Code are copied from the response.
 	Outcome string `json:"outcome,omitempty"`
@@ -56,10 +81,12 @@ type Event struct {
 	// Status is the resulting status of an inbox message.
 	Status string `json:"status,omitempty"`
 	// Changes lists the operations that changed keys, in order. Revision is the revision of the key
-	// space after them.
+	// space after them, which a refresh does not raise. A write that failed, or whose outcome is
+	// unknown, has no changes.
 	Changes  []Change `json:"changes,omitempty"`
 	Revision uint64   `json:"revision,omitempty"`
-	// Replayed reports that the caller received a stored response.
+	// Replayed reports that the caller received a stored response. The original's event may have
+	// been lost in a crash.
 	Replayed bool `json:"replayed,omitempty"`
 	// Count is the number of dropped events that a summary line represents.
 	Count uint64 `json:"count,omitempty"`
@@ -67,6 +94,7 @@ type Event struct {
 
 // Change describes one operation that changed a key or a range of keys.
 type Change struct {
+	// Kind is "put", "delete", "delete_range", "increment", "append", "refresh" or "lock".
 	Kind string `json:"kind"`
 	Key  string `json:"key"`
 }

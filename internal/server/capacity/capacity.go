@@ -12,6 +12,11 @@ import (
 )
 
 // The measured costs, in bytes. Those per record are for a key of TypicalKeyBytes.
+//
+// The factors for resident data come from a node that held 207 MB ("kvclient bench put --keys
+// 200000 --value-size 1000 --keep"). It used 450 MB of memory at 5,000 writes/s, and 324 MB when
+// idle. Each snapshot took 190 MB, and the log took 305 MB, or 81 MB after a snapshot. The garbage
+// allowance covers expired records, and rewriting files to remove them.
 const (
 	recordDisk   = 100
 	recordMemory = 2.2

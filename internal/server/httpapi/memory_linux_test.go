@@ -54,6 +54,10 @@ type watchLoad struct {
 
 // BenchmarkWatcherMemory measures the peak memory of a full node whose watchers receive 1 MiB
 // values. Set KVONCE_BENCH_KVNODE to measure another kvnode binary.
+//
+// Run it with -benchtime 1x, 3 GiB of memory and 20,000 file descriptors. With full shipped quotas
+// and 10,000 watches, resident memory peaked at 1,842 of 2,048 MiB on Linux with 2 vCPUs, because
+// the heap may grow to its limit of 1,843 MiB.
 func BenchmarkWatcherMemory(b *testing.B) {
 	c := clustertest.Start(b, localcluster.Config{Binary: os.Getenv("KVONCE_BENCH_KVNODE"), Nodes: 1, Secure: true,
 		Env: []string{"GOMEMLIMIT=1843MiB"}}) // the default in a container with 2 GiB

@@ -17,7 +17,8 @@ const (
 
 // Log is an io.Writer for log lines that never blocks. It queues each line for a goroutine that
 // writes to the destination. If the queue is full, it drops the oldest lines, because the newest
-// ones explain the current state or the reason for an exit.
+// ones explain the current state or the reason for an exit. The stack trace of a crash bypasses the
+// queue, so a process that crashes while standard error is blocked hangs instead of exiting.
 type Log struct {
 	out     io.Writer
 	writing Monitor

@@ -1,4 +1,6 @@
-// Judges the cluster's health. The thresholds and levels are those of deploy/alerts.yaml.
+// Judges the cluster's health. The thresholds and levels are those of deploy/alerts.yaml,
+// without its delays. Only Prometheus detects slow disks, failing snapshots, overload, a pinned
+// archive, late duplicates, failing consumers and stale digest comparisons.
 
 import { bytesOf, toLine } from "./bytes.js";
 import { ago, duration, plural } from "./format.js";

@@ -37,6 +37,10 @@ import (
 // as the original. Responses are retained for 14 days by default; to change the retention,
 // configure the consumer named by Service. Warnings go to the server's ErrorLog.
 //
+// A new request costs two writes in the cluster, and a replay costs one. Unless KeyFunc is set,
+// each also costs one linearizable read. If a request passes through the middleware twice with the
+// same Service, principal and key, the outer one deduplicates it.
+//
 // Create it with [New]. To configure routes differently, copy the Middleware. Do not change fields
 // after calling Wrap.
 type Middleware struct {
@@ -83,11 +87,13 @@ type Middleware struct {
 	// Lease is how long a crashed instance blocks retries of its request. The default is 10 s.
 	Lease time.Duration
 	// Wait is how long a retry waits for a running attempt before it gets 409, which most HTTP
-	// clients do not retry. The default is 2 s, and a negative value turns waiting off.
+	// clients do not retry. The default is 2 s, and a negative value turns waiting off. For
+	// webhooks, keep it below the provider's timeout.
 	Wait time.Duration
 	// Grace is how long a handler may continue to stream after its caller has disconnected. Its
 	// context is then cancelled, as it is when another attempt takes over. A handler that runs for
-	// longer than Grace is logged. The default is 1 minute.
+	// longer than Grace is logged. The default is 1 minute. A write that is blocked for that long
+	// can be interrupted only if every outer ResponseWriter has an Unwrap method.
 	Grace time.Duration
 	// Refusals lists statuses that the wrapped handler returns only before any side effect, such as
 	// 401 and 403 from an authentication or CSRF check, or 429 from a rate limiter. They have the

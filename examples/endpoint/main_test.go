@@ -30,8 +30,8 @@ const (
 
 func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
-func TestGuideShowsTheWholeProgram(t *testing.T) {
-	doctest.Program(t, guide, "examples/endpoint/main.go")
+func TestGuideShowsTestedCode(t *testing.T) {
+	doctest.Excerpts(t, guide, "examples/endpoint/main.go")
 }
 
 func TestEndpointChargesOnce(t *testing.T) {

@@ -12,6 +12,10 @@ import (
 // Hourly tries to complete job once in each hour, on any instance that calls it, until ctx is done.
 // It does not catch up on past hours. An attempt that fails or crashes is repeated, with its side effects.
 // Runs are remembered for 14 days by default, so raise the consumer's retention for a longer period.
+//
+// The job must take its hour from w.Message.Key instead of the clock, and stop when its context is
+// done. To make up for a missed hour, call runHour with a time in it. A late run can overlap the
+// next hour's, unless the job takes a lock.
 func Hourly(ctx context.Context, c *client.Client, name string, job client.Handler) {
 	for ctx.Err() == nil {
 		err := runHour(ctx, c, name, time.Now(), job)

@@ -26,7 +26,6 @@ func TestManualShowsTheRecipes(t *testing.T) {
 	doctest.Excerpts(t, "docs/store/transactions.md", "examples/recipes/counter.go")
 	doctest.Excerpts(t, "docs/store/keys.md", "examples/recipes/etcd.go", "examples/recipes/claim.go")
 	doctest.Excerpts(t, "docs/store/from-etcd.md", "examples/recipes/etcd.go")
-	doctest.Excerpts(t, "docs/messages/inbox.md", "examples/recipes/job.go")
 }
 
 func TestRecipes(t *testing.T) {

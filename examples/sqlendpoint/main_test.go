@@ -29,9 +29,8 @@ import (
 const guide = "docs/messages/middleware.md"
 
 func TestGuideShowsTestedCode(t *testing.T) {
-	doctest.Program(t, guide, "examples/sqlendpoint/main.go")
 	doctest.Excerpts(t, guide, "examples/sqlendpoint/main.go", "examples/existing/existing.go",
-		"examples/existing/jobs.go", "client/kvgin/example_test.go", "examples/drivers/endpoint.go")
+		"examples/drivers/endpoint.go")
 }
 
 func TestResponsesSurviveRestarts(t *testing.T) {

@@ -102,7 +102,7 @@ var gunicornFlags = []string{"--bind=fd://3", "--no-control-socket", "--timeout=
 
 // The client is created before gevent patches the ssl module, and before the fork.
 func testGunicorn(r *recipe) {
-	r.writeRecipe(frameworksGuide, "gunicorn")
+	r.write("wsgi.py", doctest.Read(r.T, "examples/python/wsgi.py"))
 	url := r.serve(r.documented("gunicorn-command", gunicornFlags...)...)
 	ship := func(order string) {
 		response := sendUntilDone(r.T, orderRequest(url, order))
@@ -148,7 +148,7 @@ func (r *recipe) requireOneKey(name string) {
 
 // Django cancels an asynchronous view when its client disconnects.
 func testDjangoASGI(r *recipe) {
-	r.writeRecipe(frameworksGuide, "django-asgi")
+	r.write("views.py", doctest.Read(r.T, "examples/python/django_views.py"))
 	r.copyFixtures("django_asgi.py")
 	url := r.serve(r.python, "-m", "uvicorn", "--fd=3", "--lifespan=off", "django_asgi:application")
 	// Each function returns once the server has had time to notice the disconnect.
@@ -180,7 +180,7 @@ func testDjangoASGI(r *recipe) {
 // Shopify ends a subscription if all retries of a delivery fail.
 func testShopify(r *recipe) {
 	r.env = append(r.env, "WEBHOOK_SECRET=secret")
-	r.writeRecipe(webhooksGuide, "shopify")
+	r.write("receiver.py", doctest.Read(r.T, "examples/webhooks/shopify/receiver.py"))
 	url := r.serve(r.python, "-m", "uvicorn", "--fd=3", "--lifespan=off", "receiver:app")
 	deliver := func(order, secret string) int {
 		request, mac := orderRequest(url+"/webhook", order), hmac.New(sha256.New, []byte(secret))

@@ -38,7 +38,7 @@ func TestGuides(t *testing.T) {
 	machine.take(t)
 	if in.classpath != "" {
 		t.Run("java", func(t *testing.T) { testJavaGuide(t, in, sharedGuide) })
-		t.Run("java messages", func(t *testing.T) { testJavaGuide(t, in, javaMessagesGuide) })
+		t.Run("java messages", func(t *testing.T) { testJavaGuide(t, in, messagesGuide) })
 		t.Run("java SQL", func(t *testing.T) { testJavaGuide(t, in, javaSQLGuide) })
 		t.Run("stored formats", func(t *testing.T) { testDocumentedHashes(t, in) })
 	}

@@ -20,10 +20,7 @@ import (
 // test server lacks.
 const mysqlLogin = "user=root&sslMode=DISABLED"
 
-const (
-	javaMessagesGuide = "docs/messages/java.md"
-	javaSQLGuide      = "docs/sql/java.md"
-)
+const javaSQLGuide = "docs/sql/java.md"
 
 // java returns a command with the options that make a short-lived JVM cheap. Its own warnings would
 // otherwise go to standard output.

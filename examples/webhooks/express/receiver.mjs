@@ -1,4 +1,7 @@
 // A GitHub webhook receiver that handles each delivery once. See docs/messages/webhooks.md.
+//
+// Run `npm ci && npm run build` in sdk/typescript and `npm ci` here, and then
+// `WEBHOOK_SECRET=... node receiver.mjs`. It also reads PORT, KVONCE_ENDPOINTS and KVONCE_TOKEN.
 
 import { createHmac, timingSafeEqual } from "node:crypto";
 

@@ -1,6 +1,7 @@
 """Receives GitHub webhooks, and handles each delivery once.
 
 Run it as `WEBHOOK_SECRET=... python receiver.py`. See docs/messages/webhooks.md.
+It needs kvonce, fastapi and uvicorn, and also reads PORT, KVONCE_ENDPOINTS and KVONCE_TOKEN.
 """
 
 import hashlib

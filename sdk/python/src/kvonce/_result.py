@@ -41,7 +41,10 @@ class Receipt(Generic[T]):
 
 
 class Serializer(Protocol):
-    """Converts a result to its stored form, which must not be empty, and back."""
+    """Converts a result to its stored form, which must not be empty, and back.
+
+    Avoid pickle, because anyone who can write a result could then run code in your workers.
+    """
 
     def dumps(self, value: Any, /) -> str | bytes: ...
 

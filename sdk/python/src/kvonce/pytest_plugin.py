@@ -1,4 +1,7 @@
-"""The fixture that pytest loads from the installed package."""
+"""The fixture that pytest loads from the installed package.
+
+If the package is on the import path but not installed, run `pytest -p kvonce.pytest_plugin`.
+"""
 
 from collections.abc import Iterator
 

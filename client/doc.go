@@ -92,4 +92,19 @@
 //
 // Reads are linearizable by default, use no sequence number, and are retried until the context is
 // done. Ranges are read in pages; each page is consistent at one revision.
+//
+// # Overload
+//
+// Once responses miss their deadlines, the client sends the newest calls first, and only as many as
+// can finish in time. The others fail at their deadline with [ErrUnavailable] and [NotApplied].
+// This applies to reads, key-value writes, [Consumer.Process], [Consumer.ProcessBatch] and
+// [Consumer.Begin]. These calls always keep their turn, so the caller must limit their concurrency:
+//
+//   - Calls without a deadline, or with a timeout over twice that of the calls that are failing.
+//   - All calls of a client with [WithOrdered], and messages that are ordered by an entity.
+//   - Keepalives, lease extensions, completions, and the results of handlers.
+//   - The calls of a lock's own acquisition and release, ephemeral puts, and administration.
+//
+// Each client may always have 4 writes and 4 reads in flight, so very many clients can still
+// overload a cluster.
 package client

@@ -23,7 +23,8 @@ type Leader struct {
 }
 
 // Leadership is held by the winner of an election. Its context is cancelled when the leadership is
-// lost, and its writes are fenced. See [Lock].
+// lost, and its writes are fenced. See [Lock]. To publish a new value, put it to [Lock.Key]
+// through the Leadership, without a TTL.
 type Leadership struct{ *Lock }
 
 // Resign lets the next candidate become the leader. See [Lock.Unlock].

@@ -16,7 +16,7 @@ import (
 //
 // One node streams the whole listing. If that node is lost after the first key was yielded, the
 // iteration fails with [ErrUnavailable] and must be repeated. [Client.GetPrefix] does that
-// automatically.
+// automatically. A large listing also fails if the caller stops reading it for 30 s.
 func Consistent() ReadOption { return func(o *readOptions) { o.consistent = true } }
 
 // GetPrefix returns the keys that start with prefix, all at one revision. It holds the whole result

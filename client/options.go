@@ -88,6 +88,9 @@ func WithJournal(path string) Option { return func(c *engine.Config) { c.Journal
 
 // WithTLS enables TLS; the default is plain text. RootCAs must contain the cluster's certificate
 // authority, and each node's certificate must be valid for the host in its address.
+//
+// For a client certificate, set Certificates, or GetClientCertificate if you renew it. While the
+// nodes reject the certificate, the client logs warnings and keeps retrying, so calls time out.
 func WithTLS(tlsConfig *tls.Config) Option {
 	return func(c *engine.Config) { c.TLS = tlsConfig }
 }

@@ -53,7 +53,8 @@ func tokenID(t *testing.T, file string) string {
 const asRoot = "KVCLIENT_TOKEN_FILE=root.token"
 
 func TestEnablingAuthenticationTwiceKeepsTheToken(t *testing.T) {
-	for _, block := range doctest.Blocks(t, "docs/store/cli.md", "auth-enable") {
+	withoutFile := doctest.Block{Text: "export KVCLIENT_TOKEN=${KVCLIENT_TOKEN:-$(kvclient auth enable)}\nkvclient auth status\n"}
+	for _, block := range append(doctest.Blocks(t, "docs/store/cli.md", "auth-enable"), withoutFile) {
 		endpoints := startOneNode(t, localcluster.Config{})
 		script := `kvclient() { "$0" "$@"; }` + "\n" + block.Text + block.Text + "kvclient token list"
 		cmd := exec.CommandContext(t.Context(), "bash", "-ec", script, clustertest.BuildClient(t))

@@ -46,7 +46,7 @@ func install(t *testing.T) func(string, ...string) *exec.Cmd {
 }
 
 func TestGuideShowsTheSourceAndOutput(t *testing.T) {
-	doctest.Program(t, guide, "examples/ordernumber/main.go")
+	doctest.Excerpts(t, guide, "examples/ordernumber/main.go", "client/example_journal_test.go")
 	command := install(t)
 	out, err := command("sh", "-ec", doctest.Blocks(t, guide, "ordernumber-commands")[0].Text).Output()
 	require.NoError(t, err)

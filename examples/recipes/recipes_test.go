@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { os.Exit(clustertest.Main(m)) }
 
 func TestManualShowsTheRecipes(t *testing.T) {
 	doctest.Excerpts(t, "docs/store/transactions.md", "examples/recipes/counter.go")
-	doctest.Excerpts(t, "docs/store/keys.md", "examples/recipes/etcd.go", "examples/recipes/claim.go")
+	doctest.Excerpts(t, "docs/store/keys.md", "examples/recipes/claim.go")
 	doctest.Excerpts(t, "docs/store/from-etcd.md", "examples/recipes/etcd.go")
 }
 

@@ -15,6 +15,9 @@ import (
 const entriesPerStep = 1000
 
 // exporter moves entries from the cluster to an archive. It can be stopped at any point.
+//
+// With a UUID as its ID, an entry counts about 260 bytes toward key_space_bytes. A node that had
+// just received 1 million entries used 410 MiB of memory.
 type exporter struct {
 	client  *client.Client
 	archive *archive

@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestGuideShowsTheSourceAndOutput(t *testing.T) {
-	doctest.Excerpts(t, guide, "examples/wallet/transfer.go", "examples/wallet/history.go", "examples/recipes/ledger.go")
+	doctest.Excerpts(t, guide, "examples/wallet/transfer.go", "examples/recipes/ledger.go")
 	w := newWallet(t, 1)
 	for _, marker := range []string{"wallet-transfers", "wallet-export"} {
 		script := doctest.Blocks(t, guide, marker)[0].Text

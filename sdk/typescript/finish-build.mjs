@@ -1,4 +1,9 @@
 // Adds the files to dist that the compiler cannot write. DESIGN.md explains the layout.
+//
+// The build also runs when npm 11.19 installs the package from Git with install scripts enabled.
+// That needs the full commit hash, because npm loses the path when it resolves a branch:
+//
+//   npm install 'git+https://github.com/kvonce/kvonce.git#COMMIT::path:sdk/typescript'
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";

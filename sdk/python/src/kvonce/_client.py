@@ -55,6 +55,7 @@ class Client:
         key_file: The private key of the client certificate.
         ssl_context: An alternative to the three files.
         transport: Replaces the client's connections and TLS options. The caller must close it.
+            Use it for a proxy, because the client ignores proxy environment variables.
     """
 
     def __init__(

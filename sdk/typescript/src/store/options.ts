@@ -11,13 +11,22 @@ export interface ClientOptions {
   tokenFile?: string | undefined;
   /** The default limit on a call, including its retries. Default: 10,000. */
   timeoutMs?: number | undefined;
-  /** Replaces the global fetch, for example to present a client certificate. */
+  /**
+   * Replaces the global fetch, for example to use a proxy or to present a client certificate. With
+   * `Agent` and `fetch` from undici 6:
+   *
+   * ```js
+   * const dispatcher = new Agent({ connect: { ca, cert, key } });
+   * new Client({ endpoints, fetch: (url, init) => fetch(url, { ...init, dispatcher }) });
+   * ```
+   */
   fetch?: Fetch | undefined;
 }
 
 export interface CallOptions {
   /** Overrides the client's `timeoutMs`. */
   timeoutMs?: number | undefined;
+  /** An abort throws AbortError, or OutcomeUnknownError if a write was already sent. */
   signal?: AbortSignal | undefined;
 }
 

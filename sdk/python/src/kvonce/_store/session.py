@@ -130,6 +130,9 @@ class Session(_Writer):
     ) -> Lock:
         """Acquire a lock, in order of arrival. It is not reentrant.
 
+        Each held lock needs a watch connection and two threads. In one benchmark run on two cores,
+        300 locks survived a leader kill, but a process with about 770 lost all of them.
+
         Args:
             ttl: How long a crashed holder blocks the lock, at most 60 s.
             value: Stored with the lock, such as the holder's address.

@@ -53,7 +53,8 @@ func tokenID(t *testing.T, file string) string {
 const asRoot = "KVCLIENT_TOKEN_FILE=root.token"
 
 func TestEnablingAuthenticationTwiceKeepsTheToken(t *testing.T) {
-	withoutFile := doctest.Block{Text: "export KVCLIENT_TOKEN=${KVCLIENT_TOKEN:-$(kvclient auth enable)}\nkvclient auth status\n"}
+	withoutFile := doctest.Block{Text: "export KVCLIENT_TOKEN=${KVCLIENT_TOKEN:-$(kvclient auth enable)}\n" +
+		"kvclient auth status\n"}
 	for _, block := range append(doctest.Blocks(t, "docs/store/cli.md", "auth-enable"), withoutFile) {
 		endpoints := startOneNode(t, localcluster.Config{})
 		script := `kvclient() { "$0" "$@"; }` + "\n" + block.Text + block.Text + "kvclient token list"

@@ -14,7 +14,6 @@ import (
 	"encoding/json"
 	"flag"
 	"log"
-	"net"
 	"os/signal"
 	"syscall"
 	"time"
@@ -26,6 +25,7 @@ import (
 
 	"github.com/kvonce/kvonce/broker/kvnats"
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/kvpgx"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 )
 
@@ -81,7 +81,7 @@ func run(ctx context.Context, url, dsn string) error {
 	if err != nil {
 		return err
 	}
-	limitReads(config, time.Minute)
+	kvpgx.LimitReads(config, time.Minute)
 	db := stdlib.OpenDB(*config)
 	defer db.Close()
 	db.SetMaxIdleConns(16) // one for each handler
@@ -90,23 +90,4 @@ func run(ctx context.Context, url, dsn string) error {
 		return err
 	}
 	return work(ctx, db, js)
-}
-
-// limitReads closes a connection when the server has not responded within the timeout.
-func limitReads(config *pgx.ConnConfig, timeout time.Duration) {
-	dial := config.DialFunc
-	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := dial(ctx, network, address)
-		return limitedConn{conn, timeout}, err
-	}
-}
-
-type limitedConn struct {
-	net.Conn
-	timeout time.Duration
-}
-
-func (c limitedConn) Read(data []byte) (int, error) {
-	defer time.AfterFunc(c.timeout, func() { c.Close() }).Stop() // A deadline would replace those of pgx.
-	return c.Conn.Read(data)
 }

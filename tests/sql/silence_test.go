@@ -1,22 +1,20 @@
 package integration
 
 import (
-	"context"
 	"database/sql"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/client/kvpgx"
 	"github.com/kvonce/kvonce/client/sqlinbox"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
@@ -24,32 +22,10 @@ import (
 
 const mysqlTimeouts = "timeout=10s&readTimeout=60s&writeTimeout=60s"
 
-// limitReads closes a connection when the server has not responded within the timeout.
-func limitReads(config *pgx.ConnConfig, timeout time.Duration) {
-	dial := config.DialFunc
-	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := dial(ctx, network, address)
-		return limitedConn{conn, timeout}, err
-	}
-}
-
-type limitedConn struct {
-	net.Conn
-	timeout time.Duration
-}
-
-func (c limitedConn) Read(data []byte) (int, error) {
-	defer time.AfterFunc(c.timeout, func() { c.Close() }).Stop() // A deadline would replace those of pgx.
-	return c.Conn.Read(data)
-}
-
 func TestGuideShowsTheTestedTimeouts(t *testing.T) {
 	guide := doctest.Read(t, "docs/sql/go.md")
 	require.Contains(t, guide, mysqlTimeouts)
-	_, sample, found := strings.Cut(guide, "// limitReads")
-	require.True(t, found)
-	sample, _, _ = strings.Cut(sample, "```")
-	require.Contains(t, doctest.Read(t, "tests/sql/silence_test.go"), sample)
+	require.Contains(t, guide, "kvpgx.LimitReads(")
 }
 
 // proxiedWorker is a kind of worker that reaches its database through a proxy.
@@ -78,7 +54,7 @@ func (w proxiedWorker) connect(b *bank, timeout time.Duration) (*sql.DB, *sqlser
 	config, err := pgxpool.ParseConfig("postgres://postgres@" + proxy.Addr +
 		"/postgres?sslmode=disable&idle_in_transaction_session_timeout=2s&pool_ping_timeout=1s&search_path=" + b.Name)
 	require.NoError(b.t, err)
-	limitReads(config.ConnConfig, timeout)
+	kvpgx.LimitReads(config.ConnConfig, timeout)
 	if !w.pgxPool {
 		return b.closing(stdlib.OpenDB(*config.ConnConfig)), proxy
 	}

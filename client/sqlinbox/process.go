@@ -17,7 +17,8 @@ const maxRepeats = 10
 
 // Process applies one message from your own receive loop, unless it was already applied. It commits
 // the key and the changes of h in a new transaction, which joined pools and kvpgx.Adapt find in the
-// context that h receives. It also deletes expired rows, in the background.
+// context that h receives. It also deletes expired rows, in the background. [Inbox.Apply] is simpler
+// if you need neither the transaction nor the receipt.
 //
 // Acknowledge the message if the error is nil or matches [consume.ErrStale]. No retry can help after
 // [consume.ErrConflict], [consume.ErrDead], [consume.ErrUncertain] or an error that
@@ -38,40 +39,46 @@ const maxRepeats = 10
 // Process fails if ctx belongs to a running handler of a request or message on the same pool. Use
 // [Inbox.Once] there.
 func (x *Inbox) Process(ctx context.Context, m consume.Message, h Handler) (consume.Receipt, error) {
-	if err := x.checkProcess(ctx, &m, h); err != nil {
+	call := &processCall{Inbox: x, message: m, handler: h}
+	if err := call.check(ctx); err != nil {
 		return consume.Receipt{}, err
 	}
-	defer x.requests.MaintainIfDue()
-	call := &processCall{Inbox: x, message: m, handler: h}
+	if err := m.Validate(); err != nil {
+		return consume.Receipt{}, err
+	}
 	return call.run(ctx)
 }
 
-func (x *Inbox) checkProcess(ctx context.Context, m *consume.Message, h Handler) error {
-	switch {
-	case h == nil:
-		return failure(codeInvalidArgument, "the handler must not be nil")
-	case ctx.Err() != nil:
-		return &consume.Error{Op: op, Code: consume.CodeNotSent, Outcome: consume.NotApplied,
-			Cause: grace.ContextError(ctx)}
-	case sqljoin.InHandler(ctx, x.db.Pool):
-		return failure(codeInvalidArgument, "Process would commit separately from the request or message whose "+
-			"handler has called it, and could wait for it forever; call Once with that handler's transaction instead")
-	}
-	return m.Validate()
-}
-
-// processCall is one call of Process, across its attempts. Between attempts it holds no connection.
+// processCall is one call of Process or Apply, across its attempts. Between attempts it holds no connection.
 type processCall struct {
 	*Inbox
 	message consume.Message
 	handler Handler
+	// canDeadLetter is set if the caller dead-letters a message that probably lacks its sequence.
+	canDeadLetter bool
 	// waits counts all failed attempts, and repeats those that count toward maxRepeats.
 	waits, repeats int
 	// mayHaveCommitted is set once an attempt has had an unknown outcome.
 	mayHaveCommitted bool
 }
 
+// check rejects a call whose fault is not in its message.
+func (c *processCall) check(ctx context.Context) error {
+	switch {
+	case c.handler == nil:
+		return failure(codeInvalidArgument, "the handler must not be nil")
+	case ctx.Err() != nil:
+		return &consume.Error{Op: op, Code: consume.CodeNotSent, Outcome: consume.NotApplied,
+			Cause: grace.ContextError(ctx)}
+	case sqljoin.InHandler(ctx, c.db.Pool):
+		return failure(codeInvalidArgument, "Process would commit separately from the request or message whose "+
+			"handler has called it, and could wait for it forever; call Once with that handler's transaction instead")
+	}
+	return nil
+}
+
 func (c *processCall) run(ctx context.Context) (consume.Receipt, error) {
+	defer c.requests.MaintainIfDue()
 	for {
 		receipt, handled, err := c.attempt(ctx)
 		if err == nil || !c.shouldRetry(handled, err) {
@@ -89,6 +96,7 @@ func (c *processCall) run(ctx context.Context) (consume.Receipt, error) {
 func (c *processCall) attempt(ctx context.Context) (_ consume.Receipt, handled bool, err error) {
 	defer c.warnWhileSlow()()
 	start, r := time.Now(), c.newRecord(&c.message)
+	r.canDeadLetter = c.canDeadLetter
 	handled, err = c.applyMessage(ctx, messageTx{record: r, handler: c.handler, prepared: c.lastingStatements(),
 		interrupted: ctx.Err})
 	duplicate, err := r.conclude(err)

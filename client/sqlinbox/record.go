@@ -46,7 +46,7 @@ type record struct {
 	stale error
 	// lastSequence is that of a stale message's entity.
 	lastSequence uint64
-	// canDeadLetter reports that a worker delivers the message.
+	// canDeadLetter reports that a worker or Apply delivers the message.
 	canDeadLetter bool
 	// database is MySQL's current database at the time of the claim.
 	database sql.NullString

@@ -1,7 +1,6 @@
 package ownloop
 
 import (
-	"context"
 	"math"
 	"strings"
 	"testing"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/internal/testkit/sqlserver"
 )
@@ -122,48 +120,4 @@ func (r trial) shutdown() {
 	require.Equal(r.t, 1, r.acknowledged())
 	r.requireDebits("one")
 	require.Empty(r.t, r.deadLetters())
-}
-
-// In an errgroup, one worker's error becomes the cause of the other workers' contexts.
-func TestApplyOnceDoesNotReturnAnotherWorkersError(t *testing.T) {
-	s := newService(t, startPostgres(t))
-	ctx, stopGroup := context.WithCancelCause(t.Context())
-	err := applyOnce(ctx, s.inbox, consume.Message{Key: "payment-1"}, func(ctx context.Context) error {
-		stopGroup(errInvalidMessage)
-		return context.Cause(ctx) // as an HTTP client does
-	})
-	require.ErrorIs(t, err, context.Canceled)
-	require.False(t, needsDeadLetter(err))
-}
-
-func TestApplyOnce(t *testing.T) {
-	s := newService(t, startPostgres(t))
-	apply := func(ctx context.Context, m consume.Message) error {
-		return applyOnce(ctx, s.inbox, m, func(ctx context.Context) error { return s.debit(ctx, m.Body) })
-	}
-	newer := consume.Message{Key: "payment-2", Body: []byte("two"), Entity: "account", Sequence: 2}
-	stale := consume.Message{Key: "payment-1", Body: []byte("one"), Entity: "account", Sequence: 1}
-	require.NoError(t, apply(t.Context(), newer))
-	require.NoError(t, apply(t.Context(), stale), "a stale message is acknowledged")
-	s.requireDebits("two")
-
-	rejection := apply(t.Context(), consume.Message{Key: "payment-3", Body: []byte("malformed")})
-	require.True(t, needsDeadLetter(rejection))
-	passedOn := applyOnce(t.Context(), s.inbox, consume.Message{Key: "payment-4"}, func(context.Context) error {
-		return rejection
-	})
-	require.False(t, needsDeadLetter(passedOn), "the rejection concerns another message")
-
-	stopped, stop := context.WithCancel(t.Context())
-	stop()
-	for _, m := range []consume.Message{newer, stale, {}} {
-		err := apply(stopped, m)
-		require.ErrorIs(t, err, context.Canceled)
-		require.False(t, needsDeadLetter(err), "a shutdown settles no message")
-	}
-
-	s.execute("DROP TABLE kvonce_inbox_messages")
-	err := apply(t.Context(), newer)
-	require.ErrorIs(t, err, consume.ErrInvalid)
-	require.False(t, needsDeadLetter(err), "a missing table is not the message's fault")
 }

@@ -53,8 +53,8 @@ func (c *consumer) ConsumeClaim(session sarama.ConsumerGroupSession, claim saram
 func (c *consumer) settle(ctx context.Context, record *sarama.ConsumerMessage) bool {
 	m := consume.Message{Key: keyOf(record), Body: record.Value}
 	for {
-		err := applyOnce(ctx, c.inbox, m, func(ctx context.Context) error { return c.handle(ctx, record.Value) })
-		if needsDeadLetter(err) {
+		err := c.inbox.Apply(ctx, m, func(ctx context.Context) error { return c.handle(ctx, record.Value) })
+		if sqlinbox.NeedsDeadLetter(err) {
 			_, _, err = c.producer.SendMessage(deadLetterOf(record, err))
 		}
 		if err == nil || ctx.Err() != nil {

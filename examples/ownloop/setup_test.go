@@ -23,7 +23,7 @@ func TestInboxesShareOneJoinedPool(t *testing.T) {
 		inbox, err := openInbox(t.Context(), db, name)
 		require.NoError(t, err)
 		for _, failure := range []error{errors.New("declined"), nil, nil} {
-			err := applyOnce(t.Context(), inbox, consume.Message{Key: "payment-1"}, func(ctx context.Context) error {
+			err := inbox.Apply(t.Context(), consume.Message{Key: "payment-1"}, func(ctx context.Context) error {
 				_, err := joined.Exec(ctx, "INSERT INTO debits DEFAULT VALUES")
 				return errors.Join(err, failure)
 			})

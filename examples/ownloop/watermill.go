@@ -20,7 +20,7 @@ func addInbox(
 	// Without a poison queue, Watermill would redeliver a conflict forever. Create deadTopic first, as
 	// with SubscribeInitialize, because RabbitMQ silently drops what it cannot route. An AMQP publisher
 	// also needs Publish.ConfirmDelivery, or the message is acknowledged before its dead letter is safe.
-	poison, err := middleware.PoisonQueueWithFilter(dead, deadTopic, needsDeadLetter)
+	poison, err := middleware.PoisonQueueWithFilter(dead, deadTopic, sqlinbox.NeedsDeadLetter)
 	if err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func deduplicate(inbox *sqlinbox.Inbox) message.HandlerMiddleware {
 			key := cmp.Or(msg.Metadata.Get(keyHeader), msg.UUID)
 			// A duplicate whose body differs, even in a timestamp, is a conflict.
 			m := consume.Message{Key: key, Body: msg.Payload}
-			return nil, applyOnce(outer, inbox, m, func(ctx context.Context) error {
+			return nil, inbox.Apply(outer, m, func(ctx context.Context) error {
 				msg.SetContext(ctx) // Otherwise the handler writes outside the transaction.
 				produced, err := next(msg)
 				if err == nil && len(produced) > 0 {

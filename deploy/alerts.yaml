@@ -37,7 +37,7 @@ groups:
         expr: max by (job) (kvonce_split_cluster_alarm) == 1
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }} has split into two live clusters. See docs/operations/recovery.md."
+          summary: "{{ $labels.job }} has split into two live clusters. See docs/operations/runbook.md#two-clusters-are-running."
       - alert: KvonceNoTargets
         expr: |
           (group by (job) (last_over_time(up{job=~"kvonce(-.+)?"}[1d])) unless on (job) up)
@@ -190,7 +190,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: A message of consumer {{ $labels.consumer }} in {{ $labels.job }} is unfinished after {{ $value | humanizeDuration }}. See docs/operations/incidents.md.
+          summary: A message of consumer {{ $labels.consumer }} in {{ $labels.job }} is unfinished after {{ $value | humanizeDuration }}. See docs/operations/runbook.md#a-message-is-stuck.
       - alert: KvonceConsumerFailing
         expr: |
           sum by (job, consumer) (increase(kvonce_consumer_calls_total{status="abandoned"}[5m])) > 0
@@ -198,7 +198,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Consumer {{ $labels.consumer }} in {{ $labels.job }} has failures, and has applied nothing for 15 minutes. See docs/operations/incidents.md.
+          summary: Consumer {{ $labels.consumer }} in {{ $labels.job }} has failures, and has applied nothing for 15 minutes. See docs/operations/runbook.md#a-dependency-is-down.
       - alert: KvonceConsumersPaused
         expr: max by (job) (kvonce_inbox_paused unless kvonce_ready == 0) == 1
         for: 1h
@@ -211,7 +211,7 @@ groups:
             > min_over_time(max by (job) (kvonce_inbox_dead_letters unless kvonce_ready == 0)[1h:1m])
         labels: { severity: warning }
         annotations:
-          summary: Cluster {{ $labels.job }} has new dead letters. See docs/operations/incidents.md.
+          summary: Cluster {{ $labels.job }} has new dead letters. See docs/operations/runbook.md#dead-letters.
       - alert: KvonceMessagesAlmostForgotten
         expr: |
           sum by (job) (increase(kvonce_inbox_duplicate_age_ratio_count[1h]))

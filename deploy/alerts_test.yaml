@@ -126,7 +126,7 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: { job: kvonce, severity: warning }
-            exp_annotations: { summary: "Cluster kvonce has new dead letters. See docs/operations/incidents.md." }
+            exp_annotations: { summary: "Cluster kvonce has new dead letters. See docs/operations/runbook.md#dead-letters." }
   - name: messages are almost forgotten
     interval: 15s
     input_series:
@@ -312,7 +312,7 @@ tests:
         eval_time: 6m
         exp_alerts:
           - exp_labels: { job: kvonce, severity: critical }
-            exp_annotations: { summary: "kvonce has split into two live clusters. See docs/operations/recovery.md." }
+            exp_annotations: { summary: "kvonce has split into two live clusters. See docs/operations/runbook.md#two-clusters-are-running." }
   - name: a node stays unready
     interval: 15s
     input_series:
@@ -388,7 +388,7 @@ tests:
         eval_time: 12m
         exp_alerts:
           - exp_labels: { job: kvonce, severity: warning }
-            exp_annotations: { summary: "Cluster kvonce has new dead letters. See docs/operations/incidents.md." }
+            exp_annotations: { summary: "Cluster kvonce has new dead letters. See docs/operations/runbook.md#dead-letters." }
   - name: a joining node replays resolved messages
     interval: 15s
     input_series:
@@ -430,7 +430,7 @@ tests:
         eval_time: 40m
         exp_alerts:
           - exp_labels: { job: kvonce, consumer: payments, severity: warning }
-            exp_annotations: { summary: "A message of consumer payments in kvonce is unfinished after 40m 0s. See docs/operations/incidents.md." }
+            exp_annotations: { summary: "A message of consumer payments in kvonce is unfinished after 40m 0s. See docs/operations/runbook.md#a-message-is-stuck." }
   - name: a node that is catching up has an old stuck message and an old pause
     interval: 1m
     input_series:
@@ -455,7 +455,7 @@ tests:
         eval_time: 27m
         exp_alerts:
           - exp_labels: { job: kvonce, consumer: payments, severity: warning }
-            exp_annotations: { summary: "Consumer payments in kvonce has failures, and has applied nothing for 15 minutes. See docs/operations/incidents.md." }
+            exp_annotations: { summary: "Consumer payments in kvonce has failures, and has applied nothing for 15 minutes. See docs/operations/runbook.md#a-dependency-is-down." }
   - name: consumers are resumed late
     interval: 1m
     input_series:

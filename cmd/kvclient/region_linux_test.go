@@ -94,7 +94,7 @@ func (r *regions) cut() {
 // failOver runs the documented commands on the non-voter.
 func (r *regions) failOver() {
 	r.remote.kill()
-	for _, line := range doctest.Commands(r.t, "docs/operations/recovery.md", "second-region") {
+	for _, line := range doctest.Commands(r.t, "docs/operations/runbook.md", "second-region") {
 		args := strings.NewReplacer("kvnode ", "", "/var/lib/kvonce", "@r1").Replace(line)
 		if strings.HasPrefix(args, "recover") {
 			require.Contains(r.t, r.kvnode(args), "first member of a new cluster")

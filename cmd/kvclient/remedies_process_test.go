@@ -25,10 +25,10 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// remedy runs the commands of a marked block of the troubleshooting page, and returns their output.
+// remedy runs the commands of a marked block of the runbook, and returns their output.
 func (u *inboxUser) remedy(marker string) (all result) {
 	u.t.Helper()
-	for _, command := range doctest.Commands(u.t, "docs/operations/troubleshooting.md", marker) {
+	for _, command := range doctest.Commands(u.t, "docs/operations/runbook.md", marker) {
 		r := u.cli(exitOK, strings.TrimPrefix(command, "kvclient "))
 		all.stdout, all.stderr = all.stdout+r.stdout, all.stderr+r.stderr
 	}

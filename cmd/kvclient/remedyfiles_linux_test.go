@@ -48,7 +48,7 @@ func TestLostFileRemedies(t *testing.T) {
 			s.removeLive("n[123]")
 			s.fails(exitUnavailable, "the cluster accepts no writes", "put b 1")
 			require.NotEqual(t, exitOK, s.try("status").code)
-			s.runPage(troubleshooting, "files-lost")
+			s.runPage(runbookPage, "files-lost")
 			s.restoreRescued(hosts)
 		},
 		"moved during a segment rotation": func(t *testing.T, s *site) {

@@ -26,9 +26,9 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-// The remedy tests put real nodes into a state from the troubleshooting page, check that the
+// The remedy tests put real nodes into a state from the runbook, check that the
 // documented symptom appears, apply the documented remedy, and check that it works.
-const troubleshooting = "docs/operations/troubleshooting.md"
+const runbookPage = "docs/operations/runbook.md"
 
 // site is where one remedy is tested: a directory and a supply of ports.
 type site struct {
@@ -87,10 +87,10 @@ func (s *site) works(line string, env ...string) (out string) {
 	return out
 }
 
-// documented checks that the troubleshooting page quotes a symptom, and returns the symptom.
+// documented checks that the runbook quotes a symptom, and returns the symptom.
 func (s *site) documented(symptom string) string {
 	s.t.Helper()
-	require.True(s.t, strings.Contains(doctest.Read(s.t, troubleshooting), symptom), "the page does not mention %q", symptom)
+	require.True(s.t, strings.Contains(doctest.Read(s.t, runbookPage), symptom), "the page does not mention %q", symptom)
 	return symptom
 }
 

@@ -23,8 +23,6 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 )
 
-const inboxRunbook = "docs/operations/incidents.md"
-
 // webService sends requests through the middleware.
 type webService struct {
 	idempotent.Middleware
@@ -134,9 +132,9 @@ func remedyAbandonedRequests(t *testing.T, s *site) {
 	require.Regexp(t, `^\d{3} would be closed`, s.works("inbox close-requests orders --older-than 0s --dry-run"))
 	require.Contains(t, orders.post("new-key", 201).Body.String(), "INBOX_FULL")
 
-	s.runAsOperator(inboxRunbook, "close-requests", "24h", "0s")
+	s.runAsOperator(runbookPage, "close-requests", "24h", "0s")
 	orders.run(t, "new-key", 201)
-	s.runAsOperator(inboxRunbook, "close-unverified", "24h", "0s")
+	s.runAsOperator(runbookPage, "close-unverified", "24h", "0s")
 	require.Empty(t, s.works("inbox list orders --state released --key-list"))
 	for _, key := range []string{"k0", "k1", "resolved"} {
 		response := orders.post(key, 201)

@@ -70,7 +70,7 @@ func TestRestorePausesAJobThatStartedAfterTheBackup(t *testing.T) {
 
 	output := c.restore()
 	p := c.script(effectScript).requireExit(exitLimit, "all consumers are paused")
-	for _, advice := range []string{"restore", "kvclient inbox resume --all", "incidents.md#resume-after-a-restore-or-recovery"} {
+	for _, advice := range []string{"restore", "kvclient inbox resume --all", "runbook.md#resume-after-a-restore-or-recovery"} {
 		require.Contains(t, p.stderr.String(), advice)
 	}
 	c.admin("inbox", "stop", c.name, "key")

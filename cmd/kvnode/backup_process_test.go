@@ -28,7 +28,7 @@ import (
 // The pages about backups, and the location and the members that they use.
 const (
 	backupPage    = "docs/operations/backup.md"
-	recoveryPage  = "docs/operations/recovery.md"
+	runbookPage   = "docs/operations/runbook.md"
 	guideLocation = "s3://backups/kvonce"
 	guideMembers  = "n1=10.0.0.1:4201,n2=10.0.0.2:4201,n3=10.0.0.3:4201"
 )
@@ -158,10 +158,10 @@ func (g *backupGuide) undoDelete() {
 	base := freeport.Block(g.t)
 	pairs := []string{"2026-03-01T14:30:00Z", intact.Time, ":5101", fmt.Sprint(":", base+1), ":5201", fmt.Sprint(":", base+101),
 		":5301", fmt.Sprint(":", base+201)}
-	clone := g.documented(recoveryPage, "clone", pairs...)
+	clone := g.documented(runbookPage, "clone", pairs...)
 	g.shell(clone[0])
 	g.serve(clone[1])
-	require.Equal(g.t, "4 created, 1 already existed\n", g.shell(g.documented(recoveryPage, "copy-back", pairs...)[0]))
+	require.Equal(g.t, "4 created, 1 already existed\n", g.shell(g.documented(runbookPage, "copy-back", pairs...)[0]))
 	require.Contains(g.t, g.shell("kvclient get orders/ttl -o json"), `"ttl_ms"`)
 }
 
@@ -173,7 +173,7 @@ func (g *backupGuide) restoreCluster(nodes int) {
 		members, endpoints = append(members, fmt.Sprintf("n%d=127.0.0.1:%d", i, base+100+i)), append(endpoints, freeport.Address(base+i))
 	}
 	restore := func(id, dir string) string {
-		return g.documented(recoveryPage, "restore", "--id n1", "--id "+id, "/var/lib/kvonce-restored", dir, guideMembers, strings.Join(members, ","))[0] + samePoint
+		return g.documented(runbookPage, "restore", "--id n1", "--id "+id, "/var/lib/kvonce-restored", dir, guideMembers, strings.Join(members, ","))[0] + samePoint
 	}
 	for i := 1; i <= nodes; i++ {
 		out := g.shell(restore(fmt.Sprint("n", i), fmt.Sprint("restored", i)))

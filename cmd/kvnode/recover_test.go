@@ -77,7 +77,7 @@ func TestRecoveryGuideRebuildsCluster(t *testing.T) {
 
 	localize := strings.NewReplacer("/var/lib/kvonce-new", filepath.Join(dir, "new"), "/var/lib/kvonce", filepath.Join(dir, "data1"), "/etc/kvonce", dir,
 		"10.0.0.2:4201", address(2, 100), "10.0.0.2:4101", address(2, 0), "10.0.0.2:4301", address(2, 200))
-	for _, line := range doctest.Commands(t, "docs/operations/recovery.md", "recover") {
+	for _, line := range doctest.Commands(t, "docs/operations/runbook.md", "recover") {
 		args := strings.Fields(localize.Replace(line))
 		switch {
 		case args[0] == "kvclient":

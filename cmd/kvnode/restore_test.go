@@ -38,7 +38,7 @@ func sampleBackup(t *testing.T) []byte {
 
 // documentedRestore returns the arguments of the restore command in the recovery guide.
 func documentedRestore(t *testing.T) string {
-	return strings.TrimPrefix(doctest.Commands(t, recoveryPage, "restore")[0], "kvnode ")
+	return strings.TrimPrefix(doctest.Commands(t, runbookPage, "restore")[0], "kvnode ")
 }
 
 // Each node of a new cluster is restored with the documented command, and then started with the

@@ -29,7 +29,7 @@ func (m *Main) reportPause(paused bool, before datadir.Pauses) {
 		return
 	}
 	m.out.Printf("Consumers are paused, including jobs. Check the downstream systems, as described in\n" +
-		"docs/operations/incidents.md#resume-after-a-restore-or-recovery.\n")
+		"docs/operations/runbook.md#resume-after-a-restore-or-recovery.\n")
 	if before.All {
 		m.out.Printf("All consumers were already paused in this data. If an earlier restore or recovery did that, run the\n" +
 			"commands that it printed. To resume every consumer:\n  kvclient inbox resume --all\n")

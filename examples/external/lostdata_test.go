@@ -27,7 +27,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
-const incidents = "docs/operations/incidents.md"
+const runbookPage = "docs/operations/runbook.md"
 
 // runRepair is the runbook's program.
 func runRepair(ctx context.Context, c *client.Client, source client.Source, debit client.Handler) error {
@@ -46,7 +46,7 @@ func runRepair(ctx context.Context, c *client.Client, source client.Source, debi
 }
 
 func TestRepairProgramIsTheDocumentedOne(t *testing.T) {
-	documented := doctest.Blocks(t, incidents, "repair-handler")[0].Text
+	documented := doctest.Blocks(t, runbookPage, "repair-handler")[0].Text
 	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	require.Contains(t, words(doctest.Read(t, "examples/external/lostdata_test.go")), words(documented))
 }
@@ -166,7 +166,7 @@ func (x *lostData) consume(durable string, run func(context.Context, client.Sour
 
 // kvclient runs the runbook's commands that have the marker.
 func (x *lostData) kvclient(marker string) {
-	for _, command := range doctest.Commands(x.t, incidents, marker) {
+	for _, command := range doctest.Commands(x.t, runbookPage, marker) {
 		cmd := exec.Command(clustertest.BuildClient(x.t), strings.Fields(command)[1:]...)
 		cmd.Env = append(os.Environ(), "KVCLIENT_ENDPOINTS="+strings.Join(x.endpoints, ","), "KVCLIENT_TIMEOUT=2m")
 		output, err := cmd.CombinedOutput()

@@ -11,7 +11,7 @@ import (
 // testResolve runs the documented resolve command, and checks that a later delivery returns the
 // result that the operator supplied.
 func testResolve(e *env) {
-	command := doctest.Blocks(e.T, "docs/operations/incidents.md", "resolve-json")[0].Text
+	command := doctest.Blocks(e.T, "docs/operations/runbook.md", "resolve-json")[0].Text
 	args := strings.Fields(strings.NewReplacer("billing", e.unique, "'", "").Replace(command))[1:]
 	args = append(args, "--result", "charged") // Plain text replaces the documented JSON.
 	e.once(e.unique, "invoice-1", shortLived, raising("raise", "the bank timed out")).failsWith(failure{Kind: "handler"})

@@ -15,7 +15,7 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
 )
 
-const runbookPage = "docs/operations/incidents.md"
+const runbookPage = "docs/operations/runbook.md"
 
 // The consumer and the message key in the runbooks' commands.
 const (

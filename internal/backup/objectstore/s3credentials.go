@@ -54,6 +54,9 @@ type credentialFinder struct {
 
 // find returns the credentials of the first source that is configured. If that source fails, it
 // tries no other. Every call reads the files again, so that an operator can replace them.
+//
+// The sources are an access key, a web identity, the AWS profile, and the container's or instance's
+// role, in that order. A profile whose role has mfa_serial is not supported.
 func (f credentialFinder) find(transport *http.Transport) (identity, error) {
 	static := aws.Credentials{
 		AccessKeyID:     f.getenv("AWS_ACCESS_KEY_ID"),

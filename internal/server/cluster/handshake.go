@@ -253,7 +253,7 @@ func (hs *handshake) replaced(h *kvoncev1.PeerHello) string {
 	if !slices.Contains(hs.identity.Supersedes, idOf(h.GetClusterIncarnation())) {
 		return ""
 	}
-	return ", which was restored or recovered from it (see docs/operations/recovery.md)"
+	return ", which was restored or recovered from it (see docs/operations/runbook.md#two-clusters-are-running)"
 }
 
 // retire makes the node reject all peers and exit.

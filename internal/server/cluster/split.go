@@ -160,7 +160,7 @@ func (p *Peers) splitAlarm(k *replica.Replica, previous string) (text string) {
 	switch {
 	case text != "" && previous == "":
 		p.config.Log.Error("split cluster: two clusters with one name accept writes; stop one of them and keep its data "+
-			"directories (see docs/operations/recovery.md)", "detail", text)
+			"directories (see docs/operations/runbook.md#two-clusters-are-running)", "detail", text)
 	case text == "" && previous != "":
 		p.config.Log.Info("split-cluster alarm cleared")
 	}

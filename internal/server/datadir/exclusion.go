@@ -75,7 +75,7 @@ func readMark(path string, mark any) (found bool, err error) {
 
 func exclusionError(path, reason string) error {
 	return replica.Unrecoverable("%s. The node does not start while the file %s exists; "+
-		"see docs/operations/troubleshooting.md before you delete it", reason, path)
+		"see docs/operations/runbook.md#a-node-is-excluded before you delete it", reason, path)
 }
 
 // UnstoredError reports that an exclusion is not on disk, so a restart would forget it.

@@ -78,7 +78,7 @@ func (m *DiskMonitor) fileWarnings() (list []Warning) {
 	if intact, detail := m.Files(); !intact {
 		list = append(list, Warning{Name: filesLostWarning, Exhausted: true, Message: fmt.Sprintf(
 			"the node has lost data files (%s); do not restart it, because its memory may be the last copy: "+
-				"run 'kvclient snapshot save', and see docs/operations/troubleshooting.md", detail)})
+				"run 'kvclient snapshot save', and see docs/operations/runbook.md#data-files-are-lost", detail)})
 	}
 	if lost := m.filesLost.Load(); lost != nil {
 		list = append(list, Warning{Name: clusterFilesLostWarning, Exhausted: true, Message: lost.Error()})

@@ -35,7 +35,9 @@ func archiveFiles(files uint64) int {
 }
 
 // heldFiles returns how many files the node holds open so that it can read them after a deletion.
-// They use the half of the spare file descriptors that archiveFiles leaves.
+// They use the half of the spare file descriptors that archiveFiles leaves. A backup can rescue a
+// deleted archive only if all its tables were held: about 9,700 from a limit of 40,000 open files,
+// and 256 at a limit of 4,096.
 func heldFiles(files uint64) int {
 	const minFiles = 64
 	return max(minFiles, archiveFiles(files)-reservedFiles/2)

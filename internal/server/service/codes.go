@@ -162,7 +162,7 @@ var inboxMessages = map[string]string{
 // allPausedMessage replaces the message for a paused consumer while all are paused. The reader
 // may not know of the restore, and has paused nothing.
 const allPausedMessage = "the consumer is paused, because all consumers are paused, probably by a restore or recovery; " +
-	"retry after an operator follows docs/operations/incidents.md#resume-after-a-restore-or-recovery " +
+	"retry after an operator follows docs/operations/runbook.md#resume-after-a-restore-or-recovery " +
 	"and runs 'kvclient inbox resume --all'"
 
 // recordedMessages preserves the wording that earlier releases used for failures that are recorded

@@ -42,11 +42,11 @@ func unmarkedRemedies(page string) (unmarked []string) {
 	return unmarked
 }
 
-// Each remedy in the troubleshooting page, or in another page's section of that name, names the
+// Each remedy in the runbook, or in another page's section "Troubleshooting", names the
 // test that executes it. See docs/internals/changing.md.
 func TestEveryRemedyNamesItsTest(t *testing.T) {
-	for _, remedy := range unmarkedRemedies(doctest.Read(t, "docs/operations/troubleshooting.md")) {
-		t.Errorf("troubleshooting.md: add <!-- tested by: TestName --> to: %s", remedy)
+	for _, remedy := range unmarkedRemedies(doctest.Read(t, "docs/operations/runbook.md")) {
+		t.Errorf("runbook.md: add <!-- tested by: TestName --> to: %s", remedy)
 	}
 	tests := testSources(t)
 	for _, page := range checkedPages(t) {

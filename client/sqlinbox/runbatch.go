@@ -62,6 +62,9 @@ func checkResults(results map[string][]byte, keys []string) error {
 // off. [WithHandlerTimeout] applies to each call of h. Without it, the context of a call with several
 // messages ends after 10 seconds.
 //
+// A handler that commits makes its whole batch uncertain. After a ROLLBACK statement, its later
+// statements commit on their own, and repeat when the messages run again.
+//
 // On MySQL and SQLite, every batch has one message, and the default concurrency is that of Run.
 func (x *Inbox) RunBatch(ctx context.Context, source consume.Source, h BatchHandler, options ...consume.RunOption) error {
 	if source == nil || h == nil {

@@ -50,6 +50,8 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
+	conn, _ := declareQueues()
+	check(conn.Close())
 	db, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
 	check(err)
 	db.SetMaxIdleConns(16) // Run starts 16 handlers.
@@ -57,9 +59,6 @@ func main() {
 	check(sqlinbox.CreateSchema(ctx, db, sqlinbox.Postgres))
 	inbox, err := sqlinbox.Open(ctx, db, sqlinbox.Postgres, "debits", sqlinbox.WithRetention(14*24*time.Hour))
 	check(err)
-
-	conn, _ := declareQueues()
-	check(conn.Close())
 	source := kvrabbitmq.NewSource(kvrabbitmq.Config{
 		Dial:            dial,
 		Queue:           "payments",
@@ -78,6 +77,7 @@ func main() {
 	check(inbox.Run(ctx, source, debit))
 }
 
+// AMQP_URL can list a cluster's nodes, separated by commas. Write a comma in a password as %2C.
 var dial = kvrabbitmq.Dialer(strings.Split(os.Getenv("AMQP_URL"), ",")...)
 
 func declareQueues() (*amqp.Connection, *amqp.Channel) {

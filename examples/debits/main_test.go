@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -23,10 +22,7 @@ import (
 
 const guide = "docs/sql/inbox.md"
 
-func TestGuideShowsTheWholeProgram(t *testing.T) {
-	doctest.Program(t, guide, "examples/debits/main.go")
-}
-
+// TestGuideShowsTestedCode in examples/ownloop checks the guide's excerpts of this program.
 func TestGuideAppliesEachPaymentOnce(t *testing.T) {
 	r := newReader(t)
 	r.run(strings.ReplaceAll(r.block("debits-build"), "/path/to/kvonce", `"$CLONE"`))
@@ -58,7 +54,7 @@ func TestGuideAppliesEachPaymentOnce(t *testing.T) {
 	require.True(t, hasOneDebit())
 }
 
-// A reader runs the guide's commands in a directory that has only the guide's program.
+// A reader runs the guide's commands in an empty directory.
 type reader struct {
 	t    *testing.T
 	dir  string
@@ -80,7 +76,6 @@ func newReader(t *testing.T) *reader {
 	r := &reader{t: t, dir: t.TempDir(), conn: conn,
 		env: append(os.Environ(), "DATABASE_URL="+server.PostgresDSN(), "AMQP_URL="+url+","+url,
 			"CLONE="+doctest.Path(t, "."))}
-	require.NoError(t, os.WriteFile(filepath.Join(r.dir, "main.go"), []byte(r.block("excerpt")), 0o600))
 	return r
 }
 

@@ -1,4 +1,8 @@
 // Applies a message once with Drizzle. See docs/sql/typescript.md.
+//
+// If you use the outbox with drizzle-kit push, create the outbox first, and export
+// pgSequence("kvonce_outbox_events_id_seq") from your schema. Otherwise push fails when it tries to
+// drop that sequence. The inbox's own statements do not appear in Drizzle's query log.
 import { drizzle } from "drizzle-orm/node-postgres";
 import { integer, pgTable, text } from "drizzle-orm/pg-core";
 import pg from "pg";

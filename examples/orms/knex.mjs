@@ -1,4 +1,5 @@
 // Applies a message once with Knex. See docs/sql/typescript.md.
+// The inbox's own statements do not appear in Knex's query log.
 import knex from "knex";
 import { apply, setUp } from "./apply.mjs";
 

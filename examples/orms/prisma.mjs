@@ -3,6 +3,7 @@ import { PrismaPg } from "@prisma/adapter-pg";
 import { PrismaClient } from "./generated/client.js";
 import { apply, setUp } from "./apply.mjs";
 
+// The timeout includes any wait for a concurrent duplicate. After it, Prisma rolls back with P2028.
 export const db = new PrismaClient({ adapter: new PrismaPg({}), transactionOptions: { timeout: 60_000 } });
 await setUp(db);
 

@@ -71,11 +71,11 @@ func testCommonJSTypes(t *testing.T, nodeDir string) {
 	}
 }
 
-// testNestJS compiles the guide's sample with the options of a NestJS project, and runs it.
+// testNestJS compiles the example with the options of a NestJS project, and runs it.
 func testNestJS(t *testing.T, nodeDir string) {
 	env := postgresEnv(startDatabase(t, sqlserver.StartPostgres))
 	p := commonJSProject(t, nodeDir, env, "orders.service.ts", "nestjs.cjs")
-	p.writeRecipe(typescriptSQLGuide, "nestjs")
+	p.copyExamples("typescript", "orders.inbox.ts")
 	p.write("tsconfig.json", `{"compilerOptions": {"strict": true, "module": "nodenext", "target": "es2023",
 		"experimentalDecorators": true, "emitDecoratorMetadata": true, "skipLibCheck": true, "types": ["node"]}}`)
 	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"))

@@ -66,12 +66,14 @@ func (in installation) outboxPrograms(t *testing.T) map[string]outboxProgram {
 	if in.python != "" {
 		p := project{t: t, dir: t.TempDir()}
 		p.writeRecipe(pythonSQLGuide, "outbox-python")
+		p.copyExamples("python/sql", "relay.py")
 		p.write("add.py", "import sys, accounts\nfor id in sys.argv[1:]: accounts.pay(id, 'é', 5)")
 		programs["python"] = outboxProgram{p.dir, []string{in.python, "add.py"}, []string{in.python, "relay.py"}}
 	}
 	if in.nodeDir != "" {
 		p := nodeProject(t, in.nodeDir, nil)
 		p.writeRecipe(typescriptSQLGuide, "outbox-typescript")
+		p.copyExamples("typescript", "relay.mjs", "parking.mjs")
 		p.write("add.mjs", `import { db, pay } from "./accounts.mjs";
 			for (const id of process.argv.slice(2)) await pay(id, "é", 5);
 			await db.destroy();`)

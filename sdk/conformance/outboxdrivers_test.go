@@ -19,7 +19,7 @@ func TestSQLDrivers(t *testing.T) {
 			t.Parallel()
 			p := project{t: t, dir: t.TempDir(), env: env}
 			p.copyExamples("python", "async_ledger.py")
-			p.writeRecipe(pythonSQLGuide, "fastapi")
+			p.copyExamples("python/sql", "api.py")
 			p.write("wallets.py", doctest.Read(t, "sdk/conformance/testdata/existing/async_wallets.py"))
 			p.write("test_async.py", doctest.Read(t, "sdk/python/tests/sql_async_cases.py"))
 			p.pytest(in.python)

@@ -23,6 +23,11 @@ const (
 	typescriptSQLGuide = "docs/sql/typescript.md"
 )
 
+func TestSQLGuidesShowTestedCode(t *testing.T) {
+	doctest.Excerpts(t, pythonSQLGuide, "examples/python/sql/api.py")
+	doctest.Excerpts(t, typescriptSQLGuide, "examples/typescript/orders.inbox.ts")
+}
+
 // Like TestConformance, this test is not parallel: its servers would starve the other tests' clusters.
 func TestSQLInbox(t *testing.T) {
 	in := installedWithJava(t)
@@ -75,7 +80,8 @@ func testPythonSQL(t *testing.T, python string, env []string) {
 	p.writeRecipe(pythonSQLGuide, "django")
 	p.writeRecipe(pythonSQLGuide, "sqlalchemy")
 	p.writeRecipe(pythonSQLGuide, "alembic")
-	p.writeRecipe(pythonSQLGuide, "import")
+	p.copyExamples("python/sql", "ledger.py", "unit_of_work.py", "joining.py", "import_keys.py",
+		"payments/testing.py", "payments/management/commands/clean_inbox.py")
 	for name, text := range map[string]string{
 		"__init__.py":            "",
 		"migrations/__init__.py": "",
@@ -124,7 +130,7 @@ func testKilledDjangoWorker(t *testing.T, p project, python string) {
 func testTypeScriptSQL(t *testing.T, nodeDir string, env []string) {
 	p := nodeProject(t, nodeDir, env)
 	p.writeRecipe(typescriptSQLGuide, "node-postgres")
-	p.writeRecipe(typescriptSQLGuide, "import")
+	p.copyExamples("typescript", "conflicts.mjs", "import-keys.mjs")
 	p.write("sql.mjs", doctest.Read(t, "sdk/typescript/test/sql.mjs"))
 	p.nodeTest("sql.mjs")
 	p.write("sqlconsumer.mjs", doctest.Read(t, "sdk/typescript/test/sqlconsumer.mjs"))

@@ -71,8 +71,10 @@ func newBank(t *testing.T, s *servers) *bank {
 	t.Cleanup(func() { b.db.Close() })
 	b.exec("CREATE TABLE accounts (name text PRIMARY KEY, cents bigint NOT NULL)")
 	b.copyUnedited(consumersGuide, "sql-consumer")
-	b.copyUnedited(pythonGuide, "import", "outbox-python", "publisher")
-	b.copyUnedited(typescriptGuide, "import", "outbox-typescript", "publisher")
+	b.copyUnedited(pythonGuide, "outbox-python", "publisher")
+	b.copyUnedited(typescriptGuide, "outbox-typescript", "publisher")
+	b.write("import_keys.py", doctest.Read(t, "examples/python/sql/import_keys.py"))
+	b.write("import-keys.mjs", doctest.Read(t, "examples/typescript/import-keys.mjs"))
 	return b
 }
 

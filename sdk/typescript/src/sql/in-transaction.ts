@@ -24,6 +24,8 @@ interface KyselyRoot {
  * error of `fn` rolls back. It never retries.
  *
  * `db` is a node-postgres pool, or the root object of Knex, Drizzle, Kysely, Prisma, Sequelize or TypeORM.
+ * With a root object, the confirmation costs two queries. The first precedes `fn`, so
+ * SET TRANSACTION fails there.
  */
 export function inTransaction<D extends SqlRoot, T>(
   db: D,

@@ -138,6 +138,8 @@ class SqlOutbox(SqlTables):
             publish: Returns only after the destination has confirmed the event, and raises otherwise.
                 Up to `concurrency` threads call it. They cannot be interrupted, so it needs its own timeout.
                 It can raise `GiveUp` to park the event; see `OutboxAttempt`.
+                Returning an awaitable, a future, a generator, `False` or a response whose
+                `status_code` is 300 or higher counts as a failure.
             publish_timeout: When an attempt counts as failed and is repeated, even if it is still running.
             destination: Where `publish` sends events, in up to 200 bytes. A relay warns if the active one has
                 declared another destination. The text is stored and logged, so leave out passwords.

@@ -1,6 +1,7 @@
 // Publishes events to an HTTP service. See docs/sql/typescript.md.
 import { SqlOutbox } from "kvonce";
 import pg from "pg";
+import { withParking } from "./parking.mjs";
 
 async function publish({ topic, body, allHeaders }, signal) {
   // fetch sends each character of a header as one byte. allHeaders includes Idempotency-Key.
@@ -15,5 +16,5 @@ const pool = new pg.Pool({ connectionTimeoutMillis: 10_000 });
 const stop = new AbortController();
 process.once("SIGTERM", () => stop.abort());
 const outbox = new SqlOutbox("postgres", "accounts-to-statements");
-await outbox.relay(pool, publish, { destination: "statements service", signal: stop.signal });
+await outbox.relay(pool, withParking(publish), { destination: "statements service", signal: stop.signal });
 await pool.end();

@@ -14,6 +14,8 @@ import (
 const retryPause = 250 * time.Millisecond
 
 // newConfig returns the configuration for both the consumer group and the producer of dead letters.
+// Also give the producer the compression of the source topic, and give it and the dead-letter topic
+// a slightly higher size limit, so that every record fits.
 func newConfig() *sarama.Config {
 	config := sarama.NewConfig()
 	config.Consumer.IsolationLevel = sarama.ReadCommitted // The default applies the records of aborted transactions.
@@ -50,6 +52,8 @@ func (c *consumer) ConsumeClaim(session sarama.ConsumerGroupSession, claim saram
 }
 
 // settle retries a record until it is applied or dead-lettered. It returns false if ctx ends first.
+// A record that keeps failing blocks its partition. It also delays a cooperative rebalance until
+// Rebalance.Timeout, because sarama revokes a partition without ending the session's context.
 func (c *consumer) settle(ctx context.Context, record *sarama.ConsumerMessage) bool {
 	m := consume.Message{Key: keyOf(record), Body: record.Value}
 	for {

@@ -13,13 +13,16 @@ import (
 )
 
 // addInbox must follow every other AddMiddleware, also the router's. Later middleware would run inside
-// the transaction.
+// the transaction. The exception is IgnoreErrors, which compares the text of the handler's own error.
+// Replace Watermill's Timeout with sqlinbox.WithHandlerTimeout, which does not limit the wait for the
+// database.
 func addInbox(
 	handler *message.Handler, inbox *sqlinbox.Inbox, retry middleware.Retry, dead message.Publisher, deadTopic string,
 ) error {
 	// Without a poison queue, Watermill would redeliver a conflict forever. Create deadTopic first, as
 	// with SubscribeInitialize, because RabbitMQ silently drops what it cannot route. An AMQP publisher
 	// also needs Publish.ConfirmDelivery, or the message is acknowledged before its dead letter is safe.
+	// Without the filter, it would also take healthy messages while the inbox's table is missing.
 	poison, err := middleware.PoisonQueueWithFilter(dead, deadTopic, sqlinbox.NeedsDeadLetter)
 	if err != nil {
 		return err

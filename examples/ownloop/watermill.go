@@ -13,9 +13,9 @@ import (
 )
 
 // addInbox must follow every other AddMiddleware, also the router's. Later middleware would run inside
-// the transaction. The exception is IgnoreErrors, which compares the text of the handler's own error.
-// Replace Watermill's Timeout with sqlinbox.WithHandlerTimeout, which does not limit the wait for the
-// database.
+// the transaction. The exception is IgnoreErrors, which compares the text of the handler's own
+// error. Replace Watermill's Timeout with sqlinbox.WithHandlerTimeout, which does not limit the
+// wait for the database.
 func addInbox(
 	handler *message.Handler, inbox *sqlinbox.Inbox, retry middleware.Retry, dead message.Publisher, deadTopic string,
 ) error {

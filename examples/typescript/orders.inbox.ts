@@ -5,9 +5,9 @@
 //
 // Repositories, dataSource.manager, dataSource.query, dataSource.createQueryBuilder,
 // repository.manager.transaction and @Transactional() join the transaction. These use another
-// connection, so a write fails the attempt: dataSource.transaction, dataSource.createQueryRunner, an
-// injected EntityManager except for its query and getRepository, and the propagations REQUIRES_NEW,
-// NESTED and NOT_SUPPORTED.
+// connection, so a write fails the attempt: dataSource.transaction, dataSource.createQueryRunner,
+// an injected EntityManager except for its query and getRepository, and the propagations
+// REQUIRES_NEW, NESTED and NOT_SUPPORTED.
 //
 // A second data source needs its own name in place of "default". Pass it as name to
 // addTransactionalDataSource, and as connectionName to runInTransaction.

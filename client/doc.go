@@ -75,7 +75,8 @@
 //
 //   - Never copy a journal or restore it from a backup. An outdated copy fails with
 //     [ErrJournalOutdated], normally before any write is sent. The copy cannot be detected if it
-//     was made after Close, or if the cluster has already dropped the client's tombstone.
+//     was made before the registration or after Close, if the cluster has already dropped the
+//     client's tombstone, or if it rejects the client's credentials when the journal is opened.
 //   - Set [WithTTL] above the longest expected downtime. After the client expires, an interrupted
 //     write that did run is reported as Applied, without its response.
 //   - Only one client can open a journal at a time; others get [ErrJournalLocked].

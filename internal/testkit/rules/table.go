@@ -58,9 +58,10 @@ var store = section{
 			goNodes("TestLockIsGrantedInArrivalOrder"), pythonAndTypeScript("lock queue"), javaHasNoWatches),
 		row("You can replace the token in a file without a restart.",
 			goEngine("TestTokenFileIsReadAgain", "TestWritesSurviveTokenExpiryAndRenewal"), allSDKs("token rotation")),
-		row("A token for a remote host without TLS causes a warning, or an error in Go.",
-			goEngine("TestTokenWithoutTLSFailsBeforeTheDeadline"), pytest("test_plaintext_token_causes_a_warning"),
-			node("a token for a remote http:// endpoint causes a warning"), junit("plaintextTokenCausesAWarning")),
+		row("A token is never sent to a remote host without TLS.",
+			goEngine("TestTokenWithoutTLSFailsBeforeTheDeadline"),
+			pytest("test_token_for_a_remote_plaintext_endpoint_is_rejected"),
+			node("a token for a remote http:// endpoint is rejected"), junit("tokenForARemotePlaintextEndpointIsRejected")),
 	},
 }
 

@@ -1,22 +1,19 @@
 import os
 
 import httpx
+import kvonce
 import pytest
 from support import Nodes
 
 
-@pytest.mark.parametrize(
-    ("endpoints", "token", "warnings"),
-    [
-        ("http://localhost,http://127.0.0.1.invalid:1,http://kv.invalid", "s3cret", 1),
-        ("http://kv.invalid", None, 0),
-        ("https://kv.invalid,http://LOCALHOST:1,http://127.0.0.2:1,http://[::1]:1", "s3cret", 0),
-    ],
-)
-def test_plaintext_token_causes_a_warning(kind, caplog, endpoints, token, warnings):
-    kind(endpoints, token=token, transport=httpx.MockTransport(Nodes())).close()
-    text = "the token is sent unencrypted to http://127.0.0.1.invalid:1, http://kv.invalid; use https://"
-    assert caplog.messages == [text] * warnings
+def test_token_for_a_remote_plaintext_endpoint_is_rejected(kind):
+    remote = "http://127.0.0.1.invalid:1, http://kv.invalid"
+    safe = "https://kv.invalid,http://LOCALHOST:1,http://127.0.0.2:1,http://[::1]:1"
+    transport = httpx.MockTransport(Nodes())
+    with pytest.raises(kvonce.InvalidArgumentError, match=f"without TLS: {remote}; use https://"):
+        kind(f"{safe},{remote}", token="s3cret", transport=transport)
+    kind(safe, token="s3cret", transport=transport).close()
+    kind(remote, transport=transport).close()
 
 
 def test_pipe_is_read_once(kind, caplog):

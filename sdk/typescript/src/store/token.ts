@@ -19,7 +19,7 @@ export function tokenSource(origins: readonly string[], options: ClientOptions):
   const source = file === undefined ? () => token : follow(resolve(file));
   const exposed = origins.filter((origin) => !PRIVATE.test(origin));
   if (exposed.length > 0 && source() !== undefined) {
-    process.emitWarning(`the token is sent unencrypted to ${exposed.join(", ")}; use https://`, "KvonceWarning");
+    throw invalid(`cannot send a token to a remote host without TLS: ${exposed.join(", ")}; use https://`);
   }
   return source;
 }

@@ -29,7 +29,7 @@ class Credentials:
             self._token = _read(file)
             self._file = file if file.is_file() else None  # a pipe can be read only once
         if self._token and (exposed := [url for url in urls if not _PRIVATE.fullmatch(url)]):
-            _log.warning("the token is sent unencrypted to %s; use https://", ", ".join(exposed))
+            raise invalid(f"cannot send a token to a remote host without TLS: {', '.join(exposed)}; use https://")
 
     def headers(self, own: dict[str, str] | None = None) -> httpx.Headers:
         """Return the headers for a request, with its own. The repr of httpx.Headers hides the token."""

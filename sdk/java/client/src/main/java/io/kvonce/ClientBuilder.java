@@ -109,7 +109,7 @@ public final class ClientBuilder {
             throw KvonceException.invalid("TLS options are set, but an endpoint is not encrypted; use https://");
         }
         if (token != null) {
-            Token.warnIfExposed(urls);
+            Token.rejectIfExposed(urls);
         }
         return new Client(new Cluster(urls, token, tls), timeoutMillis, null);
     }

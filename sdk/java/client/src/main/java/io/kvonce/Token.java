@@ -48,11 +48,11 @@ final class Token {
         return last;
     }
 
-    static void warnIfExposed(List<String> urls) {
+    static void rejectIfExposed(List<String> urls) {
         List<String> exposed = urls.stream().filter(url -> !PRIVATE.matcher(url).matches()).toList();
         if (!exposed.isEmpty()) {
-            String text = "the token is sent unencrypted to {0}; use https://";
-            Cluster.LOG.log(Level.WARNING, text, String.join(", ", exposed));
+            throw KvonceException.invalid("cannot send a token to a remote host without TLS: "
+                    + String.join(", ", exposed) + "; use https://");
         }
     }
 

@@ -25,8 +25,6 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
-import java.util.logging.Logger;
-import java.util.logging.SimpleFormatter;
 import javax.net.ssl.SSLContext;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -233,22 +231,15 @@ class ClientTest {
     }
 
     @Test
-    void plaintextTokenCausesAWarning() {
+    void tokenForARemotePlaintextEndpointIsRejected() {
         String remote = "http://127.0.0.1.invalid:1, http://kv.invalid";
         String safe = "https://kv.invalid,http://LOCALHOST:1,http://127.0.0.2:1,http://[::1]:1";
-        List<String> warnings = new ArrayList<>();
-        Thread test = Thread.currentThread();
-        Logger log = Logger.getLogger("io.kvonce");
-        log.setFilter(line ->
-                test == Thread.currentThread() && warnings.add(new SimpleFormatter().formatMessage(line)));
-        try { // These clients make no call, so they never connect.
-            Client.builder().endpoints(safe + "," + remote).token("secret").build().close();
-            Client.builder().endpoints(safe).token("secret").build().close();
-            Client.builder().endpoints(remote).build().close();
-        } finally {
-            log.setFilter(null);
-        }
-        assertEquals(List.of("the token is sent unencrypted to " + remote + "; use https://"), warnings);
+        ClientBuilder exposed = Client.builder().endpoints(safe + "," + remote).token("secret");
+        KvonceException error = assertThrows(KvonceException.class, exposed::build);
+        assertEquals("cannot send a token to a remote host without TLS: " + remote + "; use https://", error.detail());
+        // These clients make no call, so they never connect.
+        Client.builder().endpoints(safe).token("secret").build().close();
+        Client.builder().endpoints(remote).build().close();
     }
 
     @Test

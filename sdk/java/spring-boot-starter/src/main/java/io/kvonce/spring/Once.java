@@ -69,7 +69,7 @@ public @interface Once {
 
     /**
      * {@return the topic or queue for dead letters} It may contain property placeholders. The
-     * default is {@code TOPIC-dlt} or {@code QUEUE.dlq}, and a {@code topicPattern} has none. A
+     * default is {@code TOPIC-dlt} or {@code QUEUE.dlq}. Set it for a {@code topicPattern}. A
      * dead letter has the original bytes and headers, the {@code kvonce-*} headers, and those of
      * Spring's recoverers, with a shortened stack trace.
      */

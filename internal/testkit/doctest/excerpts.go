@@ -19,10 +19,3 @@ func Excerpts(t testing.TB, page string, files ...string) {
 		require.Contains(t, source, words(block.Text))
 	}
 }
-
-// Program checks that a page's first excerpt is a whole Go program, without its package comment.
-func Program(t testing.TB, page, file string) {
-	const clause = "package main\n"
-	_, program, _ := strings.Cut(Read(t, file), clause)
-	require.Equal(t, clause+program, Blocks(t, page, "excerpt")[0].Text)
-}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,16 +16,17 @@ import (
 )
 
 var (
-	link    = regexp.MustCompile(`\]\(([^)#\s]*)(?:#([^)\s]*))?\)`)
-	heading = regexp.MustCompile(`(?m)^#+ (.*)$`)
-	dropped = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
+	link     = regexp.MustCompile(`\]\(([^)#\s]*)(?:#([^)\s]*))?\)`)
+	pagePath = regexp.MustCompile(`\b(docs/[a-z]+/[a-z-]+\.md)(?:#([a-z0-9-]+))?`)
+	heading  = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	dropped  = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 )
 
 // Every Markdown link to another file or to a heading has an existing target.
 func TestMarkdownLinksResolve(t *testing.T) {
 	t.Parallel()
 	followed := 0
-	for _, page := range append(markdownFiles(t, "../../.."), doctest.Path(t, ciPage)) {
+	for _, page := range append(filesUnder(t, "../../..", ".md"), doctest.Path(t, ciPage)) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, l := range link.FindAllStringSubmatch(string(text), -1) {
@@ -35,24 +37,33 @@ func TestMarkdownLinksResolve(t *testing.T) {
 			if l[1] != "" {
 				target = filepath.Join(filepath.Dir(page), l[1])
 			}
-			_, err := os.Stat(target)
-			if assert.NoError(t, err, "%s links to it", page) && l[2] != "" {
-				assert.Contains(t, anchors(t, target), l[2], "%s links to that heading of %s", page, target)
-			}
+			assertTarget(t, page, target, l[2])
 			followed++
 		}
 	}
 	require.Greater(t, followed, 50)
 }
 
-// Released programs, alerts and deployment files name these pages, so they cannot move.
-func TestPagesNamedByReleasesExist(t *testing.T) {
-	for _, page := range []string{
-		"concepts/message-keys", "operations/backup", "operations/capacity", "operations/containers",
-		"operations/incidents", "operations/install", "operations/monitoring", "operations/network", "operations/recovery",
-		"operations/troubleshooting", "reference/errors", "sql/growth",
-	} {
-		assert.FileExists(t, doctest.Path(t, "docs/"+page+".md"))
+// Errors, logs, alerts and comments name pages of the manual by their path from the repository's root.
+func TestPagesNamedInSourceExist(t *testing.T) {
+	t.Parallel()
+	followed := 0
+	for _, file := range filesUnder(t, doctest.Path(t, "."), ".go", ".py", ".ts", ".js", ".java", ".sql", ".yaml", ".service") {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		for _, l := range pagePath.FindAllStringSubmatch(string(text), -1) {
+			assertTarget(t, file, doctest.Path(t, l[1]), l[2])
+			followed++
+		}
+	}
+	require.Greater(t, followed, 50)
+}
+
+// assertTarget checks that the target of a link exists, and has the anchor unless that is empty.
+func assertTarget(t *testing.T, source, target, anchor string) {
+	_, err := os.Stat(target)
+	if assert.NoError(t, err, "%s links to it", source) && anchor != "" {
+		assert.Contains(t, anchors(t, target), anchor, "%s links to that heading of %s", source, target)
 	}
 }
 
@@ -69,21 +80,21 @@ func isLocalDirectory(name string) bool {
 	return strings.HasPrefix(name, ".") || strings.HasPrefix(name, "kvonce-") || name == "node_modules"
 }
 
-// markdownFiles lists the Markdown files under root. It skips hidden directories and local cluster
-// data.
-func markdownFiles(t *testing.T, root string) (pages []string) {
+// filesUnder lists the files under root that have one of the extensions. It skips hidden directories
+// and local cluster data.
+func filesUnder(t *testing.T, root string, extensions ...string) (files []string) {
 	require.NoError(t, filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
 		case d.IsDir() && path != root && isLocalDirectory(d.Name()):
 			return fs.SkipDir
-		case filepath.Ext(path) == ".md":
-			pages = append(pages, path)
+		case slices.Contains(extensions, filepath.Ext(path)):
+			files = append(files, path)
 		}
 		return nil
 	}))
-	return pages
+	return files
 }
 
 // anchors returns the anchor names that GitHub generates for the headings of a page.

@@ -111,7 +111,7 @@
         <dependency>
           <groupId>io.kvonce</groupId>
           <artifactId>kvonce-spring-boot-starter</artifactId>
-          <version>0.11.0-dev</version>
+          <version>0.11.0</version>
         </dependency>
       </dependencies>
       <build>

@@ -34,6 +34,9 @@ func WithLease(d time.Duration) ConsumerOption {
 // cluster, which saves a write. Use it only for a handler without side effects: the handler then also
 // runs for duplicates, and only its transaction is deduplicated. [WithLease] and [WithExternal] take
 // precedence.
+//
+// Such a worker learns of an operator's pause or stop only when the cluster rejects a result. It
+// discards that result, and the handler runs again once the message may proceed.
 func WithoutLease() ConsumerOption { return func(c *Consumer) { c.leaseless = true } }
 
 // WithExtension makes [Consumer.Handle] renew the lease of [WithLease] or [WithExternal] until the

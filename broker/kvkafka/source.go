@@ -43,6 +43,8 @@ type Config struct {
 	OrderKey func(*kgo.Record) string
 	// StopOnDataLoss makes Run return [ErrDataLoss] if Kafka has deleted records that the group has
 	// not consumed, or has truncated a partition. By default, Run logs an error and continues.
+	// A committed offset beyond the end of a partition, as after a migration between clusters,
+	// counts as a truncation.
 	StopOnDataLoss bool
 	// SkipTombstones makes Run and Replay commit past the records whose value is null, without
 	// calling Key or the handler.

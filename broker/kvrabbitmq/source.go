@@ -61,7 +61,8 @@ type Config struct {
 	// MaxRedeliveries is how often a quorum queue may redeliver a message. Beyond this limit, the
 	// source dead-letters the message before the queue's delivery limit (20 by default) drops it.
 	// Worker restarts, disconnects and consumer timeouts cause redeliveries, also of healthy
-	// messages. The default is 15; a negative value disables the check.
+	// messages. So does a long pause of the consumer, which leads to repeated consumer timeouts.
+	// The default is 15; a negative value disables the check.
 	MaxRedeliveries int
 }
 

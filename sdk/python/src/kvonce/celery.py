@@ -102,7 +102,11 @@ def consumer_task(
 
 
 def replay(task: Any, *, readmit: bool = False, unlabeled: bool = False) -> ReplayReport:
-    """Run the task's dead letters through the handler in this process, as `Consumer.replay` does."""
+    """Run the task's dead letters through the handler in this process, as `Consumer.replay` does.
+
+    The handler has no `current_task`. On Redis, stop a replay with Ctrl-C. After SIGTERM or a
+    crash, its current letter returns only after the `visibility_timeout`.
+    """
     if not isinstance(runner := getattr(task, "_kvonce", None), _Runner):
         raise invalid("pass the task that consumer_task returned")
     return runner.consumer._block(Replay(runner.consumer, readmit, unlabeled).run, runner)

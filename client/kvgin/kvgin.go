@@ -28,6 +28,9 @@ type Wrapper interface {
 // that response is not stored.
 //
 // A request that matches no route bypasses keys, also if the router has a NoRoute handler.
+//
+// Pass c.Request.Context() to queries, and not c. In a transaction, database/sql reads the context
+// from another goroutine, which races with Gin's reuse of c.
 func Middleware(keys Wrapper) gin.HandlerFunc {
 	protected := keys.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { chainOf(r).resume(w, r) }))
 	return func(c *gin.Context) {

@@ -6,6 +6,7 @@ that it cannot restore its objects after a failure without a rollback of its who
 
 A hook that precedes the commit may inspect the unflushed objects, and may not be safe to run twice.
 kvonce therefore neither runs it nor flushes those objects: it leaves them to the commit, or fails.
+Flask-SQLAlchemy adds such a hook if SQLALCHEMY_TRACK_MODIFICATIONS is set.
 """
 
 import importlib

@@ -38,6 +38,12 @@ import java.lang.annotation.Target;
  * {@code RabbitTemplate} waits separately, unless it is inside {@code invoke} and
  * {@code spring.rabbitmq.publisher-confirm-type} is {@code simple}. That template's
  * {@code getConnectionFactory} returns a proxy, so inject the factory instead of casting it.
+ *
+ * <p>The 10 s do not cover a send that itself blocks, with the transaction's locks held.
+ * Kafka's blocks for up to {@code max.block.ms} without metadata, and RabbitMQ's while a stalled
+ * broker does not open a channel. The commit does not wait for a {@code RabbitTemplate} with a
+ * routing connection factory. Send inside its {@code invoke}, with simple publisher confirms, and
+ * call {@code waitForConfirmsOrDie}.
  */
 @Documented
 @Target(ElementType.METHOD)

@@ -61,7 +61,9 @@ func (in installation) startProxiedWorkers(t *testing.T) map[string]*proxiedWork
 	}
 	if in.python != "" {
 		p := project{t: t, dir: t.TempDir(), env: in.env}
-		p.write("timeouts.py", strings.ReplaceAll(doctest.Read(t, "examples/python/sql/timeouts.py"), "60", "1"))
+		for _, setting := range []string{"kvonce.limit_reads(", "`read_timeout`", "`write_timeout`"} {
+			require.Contains(t, doctest.Read(t, pythonSQLGuide), setting) // The worker uses these.
+		}
 		p.write("worker.py", doctest.Read(t, "sdk/conformance/testdata/silence/worker.py"))
 		for name, server := range map[string]proxiedServer{"psycopg": postgres, "pymysql": mariaDB} {
 			workers[name] = server.startWorker(p, in.python, "worker.py", name, "PORT")

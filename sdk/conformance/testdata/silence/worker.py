@@ -8,15 +8,16 @@ from typing import Any
 import kvonce
 import psycopg
 import pymysql
-from timeouts import MYSQL_TIMEOUTS, limited
 
 name, port = sys.argv[1:]
 
 
 def connect() -> Any:
     if name == "psycopg":
-        return limited(psycopg.connect(f"postgres://postgres@127.0.0.1:{port}/postgres"))
-    return pymysql.connect(host="127.0.0.1", port=int(port), user="root", database="mysql", **MYSQL_TIMEOUTS)
+        return kvonce.limit_reads(psycopg.connect(f"postgres://postgres@127.0.0.1:{port}/postgres"), timeout=1)
+    return pymysql.connect(
+        host="127.0.0.1", port=int(port), user="root", database="mysql", read_timeout=1, write_timeout=1
+    )
 
 
 def handle(connection: Any, message: kvonce.BrokerMessage) -> None:

@@ -42,6 +42,7 @@ from ._outbox_event import OutboxEvent, OutboxStatus
 from ._pickles import add_former_names as _add_former_names
 from ._result import Receipt, Serializer
 from ._sql.inbox import SqlInbox
+from ._sql.limit_reads import limit_reads
 from ._sql.session import SqlConnection
 from ._sql.tables import SqlDialect
 from ._sql_import import ImportReport, RejectedKey
@@ -118,6 +119,7 @@ __all__ = [
     "WatchOptions",
     "current_attempt",
     "idempotency_key_of",
+    "limit_reads",
 ]
 
 _add_former_names()

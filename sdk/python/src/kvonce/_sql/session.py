@@ -36,7 +36,7 @@ Work = Callable[["Session"], Coroutine[Any, Any, T]]
 _ENDED = re.compile(r"\[(40001|40P01|1213|3101|25P01|3B001|1305)\]|\[None\] no such savepoint")
 _MISSING_SAVEPOINT = re.compile(r"\[(3B001|1305)\]|\[None\] no such savepoint")
 _MYSQL_IN_TRANSACTION = 1
-_LIBPQ_ACTIVE = 1
+LIBPQ_ACTIVE = 1
 _LIBPQ_IN_TRANSACTION = 2
 
 
@@ -145,7 +145,7 @@ class Session:
             driver = self._cursor.connection().connection.driver_connection
         if hasattr(driver, "server_status"):
             return bool(private_member("PyMySQL", private_member("PyMySQL", driver, "_result"), "unbuffered_active"))
-        return getattr(getattr(driver, "info", None), "transaction_status", None) == _LIBPQ_ACTIVE
+        return getattr(getattr(driver, "info", None), "transaction_status", None) == LIBPQ_ACTIVE
 
     async def use_read_committed(self) -> None:
         """Set the level of MySQL's next transaction, which is possible only between transactions."""

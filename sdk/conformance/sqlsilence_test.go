@@ -72,6 +72,7 @@ func (in installation) startProxiedWorkers(t *testing.T) map[string]*proxiedWork
 	if in.nodeDir != "" {
 		p := nodeProject(t, in.nodeDir, nil)
 		sample, _, _ := strings.Cut(doctest.Blocks(t, "docs/brokers/sdks.md", "sql-consumer")[1].Text, "const pool")
+		require.Contains(t, sample, "limitReads(60_000)")
 		p.write("timeouts.mjs", strings.ReplaceAll(sample, "60_000", "1000")+"export { timeouts };")
 		p.write("worker.mjs", doctest.Read(t, "sdk/conformance/testdata/silence/worker.mjs"))
 		for _, name := range []string{"pg", "knex"} {

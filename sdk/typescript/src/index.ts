@@ -39,6 +39,7 @@ export { type RelayOptions, SqlOutbox, type SqlOutboxOptions } from "./outbox/ou
 export { inTransaction } from "./sql/in-transaction.js";
 export { SqlInbox, type SqlInboxOptions, type SqlOnceOptions } from "./sql/inbox.js";
 export type { ImportOptions, ImportReport } from "./sql/key-import.js";
+export { limitReads } from "./sql/limit-reads.js";
 export type {
   SqlAdapter,
   SqlBuilder,

@@ -299,6 +299,24 @@ timedTest("a result that stands for unfinished work is not acknowledged", async 
   }
 });
 
+timedTest("an Observable, which runs only for a subscriber, is not acknowledged", async () => {
+  const observable = { subscribe: mustNotRun, "@@observable": () => observable }; // as in RxJS
+  for (const result of [observable, [observable], { receipt: observable }]) {
+    const { once, names } = fakeInbox();
+    await assert.rejects(once(() => result), { name: "TypeError", message: /lastValueFrom/ });
+    assert.deepEqual(names(), ["begin", "abandon"]);
+  }
+});
+
+timedTest("a result with a method subscribe need not be an Observable", async () => {
+  class Customer {
+    subscribe() {}
+  }
+  const { once, names } = fakeInbox();
+  await once(() => new Customer());
+  assert.deepEqual(names(), ["begin", "complete"]);
+});
+
 timedTest("a grant is given back even if other calls fill the queue", async () => {
   const controller = new AbortController();
   const { client, once, names } = fakeInbox({ begin: (request) => (isRepeat(request) ? grant() : frozen)(request) });

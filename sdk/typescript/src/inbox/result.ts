@@ -72,9 +72,24 @@ export function checkFinished(result: unknown): void {
   if (isGeneratorObject(result)) throw new TypeError("fn returned a generator instead of finishing its work");
   // An instance of a class, such as a library's response, may hold promises for its own purposes.
   const isPlain = Array.isArray(result) || Object.getPrototypeOf(result) === Object.prototype;
-  if (isPlain && Object.values(result).some(isPromise)) {
+  const members: unknown[] = isPlain ? Object.values(result) : [];
+  if (members.some(isPromise)) {
     throw new TypeError("fn returned a promise inside its result instead of finishing its work");
   }
+  if (isObservable(result) || members.some(isObservable)) {
+    throw new TypeError("fn returned an Observable instead of finishing its work; await it with lastValueFrom");
+  }
+}
+
+/**
+ * An Observable runs only for a subscriber. Other objects have a method `subscribe` too, so this
+ * looks for the method by which RxJS and similar libraries recognize each other's Observables.
+ */
+function isObservable(value: unknown): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  const { observable: symbol } = Symbol as { observable?: symbol }; // Only a polyfill defines it.
+  if (symbol !== undefined && symbol in value) return true;
+  return "@@observable" in value;
 }
 
 /** Never returns an empty result, which marks a message whose result could not be stored. */

@@ -9,6 +9,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const { NestFactory } = require("@nestjs/core");
 const { TypeOrmModule } = require("@nestjs/typeorm");
 const { inTransaction, SqlConsumer, SqlInbox } = require("kvonce");
+const { defer, lastValueFrom } = require("rxjs");
 const { DataSource, EntityManager } = require("typeorm");
 const { Propagation, runInTransaction, runOnTransactionCommit } = require("typeorm-transactional");
 
@@ -64,6 +65,23 @@ test("nestjs: a message that outlasts the provider's shutdown hook still joins i
   });
   await assert.rejects(inbox.receive({ id: randomUUID() }), /out of stock/);
   assert.equal(await repository.count(), 0);
+});
+
+test("nestjs: a service's Observable does not record the key until it is awaited", async (t) => {
+  const { dataSource, repository } = await startApplication(t);
+  const inbox = new SqlInbox("postgres", "observables");
+  const transact = (work) => runInTransaction(() => work(dataSource.manager));
+  const receive = (fn) => inTransaction(transact, (manager) => inbox.once(manager, "order-1", fn));
+  const create = () => defer(() => repository.save({ event: "order-1" }));
+  await assert.rejects(receive(create), /lastValueFrom/);
+
+  const consumer = new SqlConsumer(inbox, transact, { key: (message) => message.body, handler: create });
+  const decision = await consumer.attempt({ body: "order-1" });
+  assert.equal(decision.status, "failed");
+  assert.match(decision.error.message, /lastValueFrom/);
+
+  await receive(() => lastValueFrom(create()));
+  assert.equal(await repository.count(), 1);
 });
 
 test("nestjs: a worker can receive a message before any provider is initialized", async (t) => {

@@ -9,6 +9,8 @@ import type { Throttle } from "./consumer/log.js";
 import { BrokerMessage, CODE_HEADER, CONSUMER_HEADER, decide, type Decision, describe } from "./consumer/message.js";
 import { type Labels, REASON_HEADER } from "./consumer/message.js";
 import { type Letter, Replay, type ReplayOptions, type ReplayReport } from "./consumer/replay.js";
+import { invalid } from "./core/errors.js";
+import { checkFields, checkString, optional, typeName } from "./core/validate.js";
 
 const ERROR_DELAY_MS = 5000;
 const DRAIN_MS = 20_000;
@@ -17,6 +19,7 @@ const STALLED = "job stalled more than allowable limit";
 /** BullMQ's `Job`. */
 export interface BullJob {
   id?: string | undefined;
+  name?: string;
   data: unknown;
   opts: { removeOnFail?: unknown };
   timestamp: number;
@@ -32,14 +35,70 @@ export interface BullQueue {
   getJobs(type: "failed", start: number, end: number, ascending: boolean): Promise<BullJob[]>;
 }
 
-/** Returns a processor for BullMQ's `Worker`. A job's result is the status of its decision. */
-export function processor<C>(consumer: Consumer<C>): (job: BullJob, token?: string) => Promise<Decision["status"]> {
+export interface BullReplayOptions extends ReplayOptions {
+  /** Replays only the jobs with this name. The report does not count the others. */
+  name?: string | undefined;
+}
+
+type Processor = (job: BullJob, token?: string) => Promise<Decision["status"]>;
+
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- each consumer's handler can have another context
+type ConsumersByName = Readonly<Record<string, Consumer<any>>>;
+
+/**
+ * Returns a processor for BullMQ's `Worker`. A job's result is the status of its decision.
+ *
+ * Pass an object from job name to consumer, such as `{ debit: debits, refund: refunds }`. A job
+ * with another name fails, and stays in the failed set. A single consumer receives every job, so
+ * it takes jobs with different names and the same key for duplicates.
+ */
+export function processor<C>(consumers: Consumer<C> | ConsumersByName): Processor {
+  if (isConsumer<C>(consumers)) return processorOf(consumers);
+  checkConsumers(consumers);
+  const entries = Object.entries(consumers);
+  const processors = new Map(entries.map(([name, consumer]) => [name, processorOf(consumer)]));
+  return async (job, token) => {
+    const name = job.name ?? "";
+    const processJob = processors.get(name);
+    if (processJob) return processJob(job, token);
+    keepIfFailed(job);
+    throw new Error(`no consumer for the job name ${name}`);
+  };
+}
+
+/** `instanceof` would reject a consumer from the package's other build. */
+function isConsumer<C>(value: unknown): value is Consumer<C> {
+  const { attempt } = Object(value) as Record<string, unknown>;
+  return typeof attempt === "function";
+}
+
+function checkConsumers(consumers: ConsumersByName): void {
+  if (typeName(consumers) !== "object" || Object.keys(consumers).length === 0) {
+    throw invalid("processor needs a consumer, or an object from job name to consumer, such as { debit: consumer }");
+  }
+  const jobNames = new Map<string, string>(); // by the name of their consumer
+  for (const [jobName, consumer] of Object.entries(consumers)) {
+    if (!isConsumer(consumer)) {
+      throw invalid(`the value for the job name "${jobName}" must be a consumer, not ${typeName(consumer)}`);
+    }
+    const other = jobNames.get(consumer.name);
+    if (other !== undefined) {
+      throw invalid(
+        `the job names "${other}" and "${jobName}" share the consumer name "${consumer.name}", so their jobs ` +
+          "could count as duplicates of each other; give each a consumer with its own name",
+      );
+    }
+    jobNames.set(consumer.name, jobName);
+  }
+}
+
+function processorOf<C>(consumer: Consumer<C>): Processor {
   const blocked = (error: unknown): Decision => {
     consumer.log.write("error", `a job is blocked: ${describe(error)}`);
     return decide(consumer.name, "waiting", error, "", ERROR_DELAY_MS);
   };
   return async (job, token) => {
-    job.opts.removeOnFail = false; // The failed set holds the only copy of a dead job.
+    keepIfFailed(job);
     const decision = await consumer.attempt(toMessage(job)).catch(blocked);
     if (decision.needsDeadLetter) throw bullError("UnrecoverableError", toFailedReason(decision.headers));
     if (!decision.retry) return decision.status;
@@ -49,6 +108,11 @@ export function processor<C>(consumer: Consumer<C>): (job: BullJob, token?: stri
     await job.moveToDelayed(Date.now() + delayMs, token).catch(blocked);
     throw bullError("DelayedError", "the job waits for a retry");
   };
+}
+
+/** The failed set holds the only copy of a dead job. */
+function keepIfFailed(job: BullJob): void {
+  job.opts.removeOnFail = false;
 }
 
 /** Closes the worker at SIGTERM or SIGINT. Waits at most 20 s, because `close` hangs without Redis. */
@@ -67,13 +131,17 @@ export async function closeOnSignal(worker: { close(): Promise<void> }): Promise
 export async function replay<C>(
   consumer: Consumer<C>,
   queue: BullQueue,
-  options: ReplayOptions = {},
+  options: BullReplayOptions = {},
 ): Promise<ReplayReport> {
-  return new Replay(consumer, options).run(letters(queue, consumer.log));
+  checkFields("options", options, ["name", "readmit", "unlabeled"]);
+  const { name, ...replayOptions } = options;
+  optional("name", name, checkString);
+  return new Replay(consumer, replayOptions).run(letters(queue, name, consumer.log));
 }
 
-async function* letters(queue: BullQueue, log: Throttle): AsyncGenerator<Letter> {
+async function* letters(queue: BullQueue, name: string | undefined, log: Throttle): AsyncGenerator<Letter> {
   for (const job of await queue.getJobs("failed", 0, -1, true)) {
+    if (name !== undefined && job.name !== name) continue;
     const labels = toLabels(job.failedReason ?? "");
     // Any other failure may have been a conflict, whose key is older than its job.
     const times = CONSUMER_HEADER in labels || job.failedReason === STALLED ? [job.timestamp] : [];

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { BrokerMessage, ClusterConsumer, RetryLater } from "kvonce";
-import { processor } from "kvonce/bullmq";
+import { processor, replay } from "kvonce/bullmq";
 
 import { Lane, Source } from "../dist/consumer/loop.js";
 import { aborted, after, fakeClient, json, problem, timedTest } from "./fake.mjs";
@@ -58,9 +58,9 @@ timedTest("a message is acknowledged only after its effect is committed", async 
   assert.deepEqual(steps, ["handled", "committed", "acknowledged"]);
 });
 
-function withKey(key) {
+function withKey(key, name = "c") {
   const { client } = fakeClient(() => assert.fail("the store is not needed"));
-  return new ClusterConsumer(client, "c", { key, handler: String, rerunnable: true, logger });
+  return new ClusterConsumer(client, name, { key, handler: String, rerunnable: true, logger });
 }
 
 test("the key function can ask for a retry", async () => {
@@ -73,6 +73,45 @@ test("a BullMQ job without attemptsStarted gets a delay", async (t) => {
   const work = processor(withKey(() => Promise.reject(new RetryLater())));
   await assert.rejects(work({ data: {}, opts: {}, moveToDelayed }), { name: "DelayedError" });
   assert.ok(moveToDelayed.mock.calls[0].arguments[0] > start);
+});
+
+test("a BullMQ job goes to the consumer of its name", async () => {
+  const withoutKey = (name) => withKey(() => undefined, name); // Its dead letters name the consumer.
+  const work = processor({ debit: withoutKey("debits"), attempt: withoutKey("attempts") });
+  await assert.rejects(work({ name: "debit", data: {}, opts: {} }), /kvonce-consumer: debits/);
+  await assert.rejects(work({ name: "attempt", data: {}, opts: {} }), /kvonce-consumer: attempts/);
+});
+
+test("a BullMQ job with another name fails, and is kept", async () => {
+  const work = processor({ debit: withKey(String) });
+  for (const name of ["refund", "constructor"]) {
+    const job = { name, data: {}, opts: { removeOnFail: true } };
+    await assert.rejects(work(job), { name: "Error", message: `no consumer for the job name ${name}` });
+    assert.equal(job.opts.removeOnFail, false);
+  }
+});
+
+test("bad consumers for BullMQ's job names are rejected", () => {
+  const consumer = withKey(String);
+  for (const [consumers, message] of [
+    [undefined, /needs a consumer/],
+    [{}, /needs a consumer/],
+    [[consumer], /needs a consumer/],
+    [new Map([["debit", consumer]]), /needs a consumer/],
+    [{ debit: undefined }, /"debit" must be a consumer/],
+    [{ debit: consumer, refund: withKey(String) }, /"debit" and "refund" share the consumer name "c"/],
+  ]) {
+    assert.throws(() => processor(consumers), { code: "INVALID_ARGUMENT", message });
+  }
+});
+
+test("a BullMQ replay with a name ignores the other jobs", async () => {
+  const consumer = withKey(String);
+  const queue = { getJobs: async () => ["debit", "refund"].map((name) => ({ name, data: {} })) };
+  assert.deepEqual((await replay(consumer, queue)).skipped, { unlabeled: 2 });
+  assert.deepEqual((await replay(consumer, queue, { name: "debit" })).skipped, { unlabeled: 1 });
+  await assert.rejects(replay(consumer, queue, { name: 1 }), /name must be a string/);
+  await assert.rejects(replay(consumer, queue, { names: "debit" }), /valid fields: name, readmit, unlabeled/);
 });
 
 async function isRejected(consumer, message, reason) {

@@ -1,6 +1,8 @@
 // Tests of the public types. `npm run lint` compiles this file; nothing runs it.
 
-import { type Client, inTransaction, type SqlInbox, type SqlOutbox } from "kvonce";
+import { type Client, type ClusterConsumer, inTransaction, limitReads } from "kvonce";
+import type { SqlConsumer, SqlInbox, SqlOutbox } from "kvonce";
+import { processor } from "kvonce/bullmq";
 import { idempotent } from "kvonce/express";
 import type { Express, Request } from "express";
 import type { NodePgDatabase } from "drizzle-orm/node-postgres";
@@ -74,6 +76,14 @@ export async function theOutboxFitsNodePostgres(outbox: SqlOutbox, pool: pg.Pool
   for (const transaction of [tx, await pool.connect()]) await outbox.add(transaction, { key: "k", topic: "t" });
   // @ts-expect-error A pool is not a transaction.
   await outbox.add(pool, { key: "k", topic: "t" });
+}
+
+export function limitReadsFitsNodePostgres(): pg.PoolConfig {
+  return { stream: limitReads(60_000) };
+}
+
+export function jobNamesCanUseDifferentStores(debit: SqlConsumer<pg.PoolClient>, refund: ClusterConsumer) {
+  return [processor(debit), processor({ debit, refund })];
 }
 
 export function middlewareFitsExpress(client: Client, app: Express) {

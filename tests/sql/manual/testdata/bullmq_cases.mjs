@@ -31,8 +31,8 @@ async function until(condition) {
   }
 }
 
-async function finish(payment, name = "debit") {
-  const { id } = await queue.add(name, payment, { attempts: 3 });
+async function finish(payment, name = "debit", options = {}) {
+  const { id } = await queue.add(name, payment, { attempts: 3, ...options });
   await until(async () => (await queue.getJob(id)).finishedOn);
   return queue.getJob(id);
 }
@@ -63,7 +63,7 @@ test("the samples do not take a job with another name for a duplicate", async (t
   const worker = spawn("node", ["worker.mjs"], { stdio: "ignore" });
   t.after(() => worker.kill("SIGKILL") && once(worker, "exit"));
   assert.equal((await finish(payment)).returnvalue, "applied");
-  assert.match((await finish(payment, "refund")).failedReason, /no consumer/);
+  assert.match((await finish(payment, "refund", { removeOnFail: true })).failedReason, /no consumer/);
   assert.match(execFileSync("node", ["replay.mjs"]).toString(), /duplicates: 0/);
   assert.equal(await queue.getFailedCount(), 1);
 });

@@ -85,7 +85,7 @@ export function checkFinished(result: unknown): void {
  * An Observable runs only for a subscriber. Other objects have a method `subscribe` too, so this
  * looks for the method by which RxJS and similar libraries recognize each other's Observables.
  */
-function isObservable(value: unknown): boolean {
+export function isObservable(value: unknown): boolean {
   if (typeof value !== "object" || value === null) return false;
   const { observable: symbol } = Symbol as { observable?: symbol }; // Only a polyfill defines it.
   if (symbol !== undefined && symbol in value) return true;

@@ -15,7 +15,8 @@ import (
 // if [NeedsDeadLetter] is true for the error. Otherwise retry it, and do not move past it.
 //
 // handle must write through a joined pool, with the context that it receives. It must wrap a
-// permanent error, such as a malformed body, in [consume.GiveUp].
+// permanent error, such as a malformed body, in [consume.GiveUp]. Like Process, Apply records no
+// failure or rejection, and ignores [WithMaxAttempts].
 func (x *Inbox) Apply(ctx context.Context, m consume.Message, handle func(context.Context) error) error {
 	call := &processCall{Inbox: x, message: m, canDeadLetter: true}
 	if handle != nil {

@@ -85,7 +85,8 @@ function checkConsumers(consumers: ConsumersByName): void {
     if (other !== undefined) {
       throw invalid(
         `the job names "${other}" and "${jobName}" share the consumer name "${consumer.name}", so their jobs ` +
-          "could count as duplicates of each other; give each a consumer with its own name",
+          "could count as duplicates of each other; give each a consumer with its own name, but if this " +
+          "one has already served both, keep its keys with processor(consumer)",
       );
     }
     jobNames.set(consumer.name, jobName);

@@ -114,13 +114,14 @@ test("unconfirmed events are kept and reported", async () => {
   const hang = (s) => new Promise(() => (signal ??= s));
   const publishers = [() => true, () => new Response("", { status: 500 }), () => Promise.reject(""), hang];
   publishers.push(() => ({ ok: false }), () => ({ statusCode: 503 }), () => Promise.reject(new Error("€")));
-  publishers.push(() => ({ "@@observable": hang })); // as from NestJS's ClientProxy.emit
+  const observable = { "@@observable": hang }; // as from NestJS's ClientProxy.send
+  publishers.push(() => observable, () => [observable]);
   await pool.query("ALTER TABLE ts_events ADD CHECK (convert_to(last_error, 'LATIN1') IS NULL OR failures >= 0)");
-  await add(..."01234567");
+  await add(..."012345678");
   await pool.query("UPDATE ts_events SET created_at = created_at - 60000");
   const allFail = () => untilStatus(({ events, failing }) => events === failing);
   await withRelay(({ key }, s) => publishers[key](s), allFail, { publishTimeoutMs: 50 });
-  assert.deepEqual([(await outbox.status(pool)).events, signal.aborted], [8, true]);
+  assert.deepEqual([(await outbox.status(pool)).events, signal.aborted], [9, true]);
   assert.match(warnings, /is behind/);
 });
 

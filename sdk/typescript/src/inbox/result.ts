@@ -70,22 +70,31 @@ export function checkSerializer(name: string, value: unknown): Serializer<unknow
 export function checkFinished(result: unknown): void {
   if (typeof result !== "object" || result === null) return;
   if (isGeneratorObject(result)) throw new TypeError("fn returned a generator instead of finishing its work");
-  // An instance of a class, such as a library's response, may hold promises for its own purposes.
-  const isPlain = Array.isArray(result) || Object.getPrototypeOf(result) === Object.prototype;
-  const members: unknown[] = isPlain ? Object.values(result) : [];
-  if (members.some(isPromise)) {
+  if (membersOf(result).some(isPromise)) {
     throw new TypeError("fn returned a promise inside its result instead of finishing its work");
   }
-  if (isObservable(result) || members.some(isObservable)) {
+  if (hasObservable(result)) {
     throw new TypeError("fn returned an Observable instead of finishing its work; await it with lastValueFrom");
   }
+}
+
+/** Reports whether a result is an Observable, or is an array or a plain object that contains one. */
+export function hasObservable(result: unknown): boolean {
+  return isObservable(result) || membersOf(result).some(isObservable);
+}
+
+/** An instance of a class, such as a library's response, may hold promises for its own purposes. */
+function membersOf(result: unknown): unknown[] {
+  if (typeof result !== "object" || result === null) return [];
+  const isPlain = Array.isArray(result) || Object.getPrototypeOf(result) === Object.prototype;
+  return isPlain ? Object.values(result) : [];
 }
 
 /**
  * An Observable runs only for a subscriber. Other objects have a method `subscribe` too, so this
  * looks for the method by which RxJS and similar libraries recognize each other's Observables.
  */
-export function isObservable(value: unknown): boolean {
+function isObservable(value: unknown): boolean {
   if (typeof value !== "object" || value === null) return false;
   const { observable: symbol } = Symbol as { observable?: symbol }; // Only a polyfill defines it.
   if (symbol !== undefined && symbol in value) return true;

@@ -4,7 +4,7 @@ import { GiveUp, messageOf } from "../core/errors.js";
 import { settleBy, settleWithin } from "../core/timing.js";
 import { typeName } from "../core/validate.js";
 import { Nesting } from "../inbox/nesting.js";
-import { isObservable } from "../inbox/result.js";
+import { hasObservable } from "../inbox/result.js";
 import type { Publisher } from "./event.js";
 import { type Row, toEvent } from "./rows.js";
 
@@ -72,7 +72,7 @@ function checkConfirmed(result: unknown): true {
   if (typeof result === "boolean") {
     throw new TypeError("the publisher returned a boolean; it must await a confirmation and return nothing, or throw");
   }
-  if (isObservable(result)) {
+  if (hasObservable(result)) {
     throw new TypeError("the publisher returned an Observable; await its confirmation with lastValueFrom");
   }
   if (result !== undefined && result !== null && typeof status !== "number") warnOfResult(typeName(result));

@@ -46,6 +46,7 @@ func (x *Inbox) Process(ctx context.Context, m consume.Message, h Handler) (cons
 	if err := m.Validate(); err != nil {
 		return consume.Receipt{}, err
 	}
+	defer x.requests.MaintainIfDue()
 	return call.run(ctx)
 }
 
@@ -78,7 +79,6 @@ func (c *processCall) check(ctx context.Context) error {
 }
 
 func (c *processCall) run(ctx context.Context) (consume.Receipt, error) {
-	defer c.requests.MaintainIfDue()
 	for {
 		receipt, handled, err := c.attempt(ctx)
 		if err == nil || !c.shouldRetry(handled, err) {

@@ -29,6 +29,7 @@ func (x *Inbox) Apply(ctx context.Context, m consume.Message, handle func(contex
 		x.logger.Warn("a message is invalid", label.LogArgs(m.Key, m.CorrelationID, "consumer", x.consumer, "err", err)...)
 		return deadLetterError{err}
 	}
+	defer x.requests.MaintainIfDue()
 	_, err := call.run(ctx)
 	switch {
 	case codeOf(err) == codeStale && !isUnsetSequence(err):

@@ -13,9 +13,13 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// putBacklog writes more entries than Raft queues for a state machine, and counts the successes.
+// backlogWrites exceeds what two followers can queue together. Each queues about 100 batches, and
+// one that falls behind gets many entries in a batch, so it can form the quorum after the other.
+const backlogWrites = 300
+
+// putBacklog counts the writes that succeed.
 func putBacklog(l *Node, size int, written *atomic.Int64) {
-	for range 200 {
+	for range backlogWrites {
 		if l.Do(transport.Caller{}, Put("k", strings.Repeat("x", size))).Code == kvoncev1.Code_OK {
 			written.Add(1)
 		}
@@ -42,8 +46,8 @@ func TestFollowersThatApplySlowlyDelayWritesButKeepTheirLeader(t *testing.T) {
 			<-done
 			require.Equal(t, term, l.Leader().GetTerm())
 			require.Greater(t, early, int64(50), "a quorum stores entries without waiting to apply them")
-			require.Less(t, early, int64(200))
-			require.EqualValues(t, 200, written.Load())
+			require.Less(t, early, int64(backlogWrites))
+			require.EqualValues(t, backlogWrites, written.Load())
 		})
 	}
 }
@@ -58,7 +62,7 @@ func TestOneFollowerThatAppliesSlowlyDelaysNothingAndCatchesUpAtOnce(t *testing.
 		defer b.release()
 		var written atomic.Int64
 		putBacklog(l, 64<<10, &written)
-		require.EqualValues(t, 200, written.Load())
+		require.EqualValues(t, backlogWrites, written.Load())
 		time.Sleep(time.Minute)
 		require.ErrorContains(t, slow.Responsive(), "no log entry has been applied")
 		b.release()

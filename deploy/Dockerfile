@@ -1,7 +1,7 @@
 # syntax=docker/dockerfile:1
 # Image with kvnode and kvclient. Build it from the repository root:
 #   docker build -t kvonce -f deploy/Dockerfile .
-FROM golang:1.27.3 AS build
+FROM golang:1.27.5 AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \

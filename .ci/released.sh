@@ -7,7 +7,7 @@
 spring_tests=sdk/java/spring-boot-starter/src/test/java/io/kvonce/spring
 
 # The pages, the programs that they quote, and the files that run those programs.
-released_files=('*.md' examples kvoncetest/manual_test.go
+released_files=('*.md' examples kvoncetest/manual_test.go internal/testkit/doctest
 	tests/sql/{manual,readme_test.go,brokers/migration_guide_test.go}
 	sdk/{conformance/testdata,python/tests,typescript/test,java/spring-boot-testing}
 	"$spring_tests"/{ExampleTest,InboxRecipes,InboxRecipesTest}.java)

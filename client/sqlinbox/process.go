@@ -72,7 +72,7 @@ func (c *processCall) check(ctx context.Context) error {
 		return &consume.Error{Op: op, Code: consume.CodeNotSent, Outcome: consume.NotApplied,
 			Cause: grace.ContextError(ctx)}
 	case sqljoin.InHandler(ctx, c.db.Pool):
-		return failure(codeInvalidArgument, "Process would commit separately from the request or message whose "+
+		return failure(codeInvalidArgument, "this call would commit separately from the request or message whose "+
 			"handler has called it, and could wait for it forever; call Once with that handler's transaction instead")
 	}
 	return nil

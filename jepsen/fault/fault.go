@@ -168,7 +168,7 @@ func (e *Env) Members() []*cluster.Node {
 // was paused during a write exits because its disk appears to have stalled.
 func Supervise(ctx context.Context, e *Env) error { return each(restartIfExited)(ctx, e, e.Members()) }
 
-// AwaitReady waits until all nodes are ready. The nodes must become ready soon after every fault.
+// AwaitReady waits until all running nodes are ready, which they must be soon after every fault.
 func (e *Env) AwaitReady(ctx context.Context) error {
 	timeout := readyTimeout
 	if len(e.Disks) > 0 {

@@ -189,7 +189,7 @@ func PowerCutDuringCopy() Fault {
 
 func startAndCompleteCopy(ctx context.Context, e *Env, n *cluster.Node) error {
 	// The wait has its own timeout, which on simulated disks is longer than that of a heal.
-	if err := errors.Join(start(ctx, e, n), e.AwaitReady(context.WithoutCancel(ctx))); err != nil {
+	if err := startAndCatchUp(context.WithoutCancel(ctx), e, n); err != nil {
 		return err
 	}
 	if Received.count(n) == 0 {

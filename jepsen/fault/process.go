@@ -81,6 +81,27 @@ func start(_ context.Context, e *Env, n *cluster.Node) error {
 	return err
 }
 
+const catchUpAttempts = 3
+
+// startAndCatchUp starts a node and waits until it is ready. On a busy machine, the node can exit
+// first because its disk appears to have stalled. AwaitReady then succeeds without it.
+func startAndCatchUp(ctx context.Context, e *Env, n *cluster.Node) error {
+	for range catchUpAttempts {
+		if err := errors.Join(start(ctx, e, n), e.AwaitReady(ctx)); err != nil {
+			return err
+		}
+		exit, ended := n.Exit()
+		if !ended {
+			return nil
+		}
+		e.Recorder.Event(history.Event{Type: history.Exited, Node: n.ID(), Text: exit.Text})
+		if err := checkNoFalseCorruption(n); err != nil {
+			return err
+		}
+	}
+	return misbehaviour("%s exited %d times before it became ready", n.ID(), catchUpAttempts)
+}
+
 // stopTimeout is how long a node may take to stop.
 const stopTimeout = 20 * time.Second
 

@@ -26,7 +26,7 @@ func OlderCopy(who chooser) Fault {
 			if err := errors.Join(kill(ctx, e, n), os.RemoveAll(copied)); err != nil {
 				return err
 			}
-			if err := errors.Join(os.CopyFS(copied, os.DirFS(raft)), start(ctx, e, n), e.AwaitReady(ctx)); err != nil {
+			if err := errors.Join(os.CopyFS(copied, os.DirFS(raft)), startAndCatchUp(ctx, e, n)); err != nil {
 				return err
 			}
 			workload.Sleep(ctx, time.Second) // Let the node acknowledge more entries.

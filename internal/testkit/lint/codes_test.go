@@ -3,7 +3,6 @@ package lint
 import (
 	"go/ast"
 	"go/constant"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -60,8 +59,8 @@ func sdkCodes(t *testing.T, dir, extension string) (list []string) {
 		"UNKNOWN_CA", "WRONG_VERSION", "PROTOCOL_VERSION", "UND_ERR_CONNECT_TIMEOUT", // TLS and sockets
 		"ACCESS_REFUSED", "AUTHORIZATION_FAILED", "MESSAGE_TOO_LARGE", "UNKNOWN_TOPIC_OR_PARTITION", // brokers
 	}
-	for _, file := range sourceFiles(t, "sdk/"+dir, extension) {
-		source, err := os.ReadFile(filepath.Join("../../../sdk", dir, file))
+	for _, file := range filesUnder(t, filepath.Join("../../../sdk", dir), extension) {
+		source, err := os.ReadFile(file)
 		require.NoError(t, err)
 		for _, match := range literal.FindAllStringSubmatch(string(source), -1) {
 			if !slices.Contains(foreign, match[1]) && !strings.HasPrefix(match[1], "ERR_") { // librdkafka
@@ -71,17 +70,6 @@ func sdkCodes(t *testing.T, dir, extension string) (list []string) {
 	}
 	require.NotEmpty(t, list)
 	return list
-}
-
-// sourceFiles lists the files with an extension at any depth below dir, relative to dir.
-func sourceFiles(t *testing.T, dir, extension string) (files []string) {
-	require.NoError(t, fs.WalkDir(os.DirFS("../../../"+dir), ".", func(file string, _ fs.DirEntry, err error) error {
-		if filepath.Ext(file) == extension {
-			files = append(files, file)
-		}
-		return err
-	}))
-	return files
 }
 
 // constants returns the values of all string constants whose type has one of the given names.

@@ -1,7 +1,6 @@
 package lint
 
 import (
-	"io/fs"
 	"os"
 	"regexp"
 	"strings"
@@ -67,17 +66,13 @@ func validMarker(b doctest.Block, tests, ci string) bool {
 
 func testSources(t *testing.T) string {
 	var all strings.Builder
-	require.NoError(t, fs.WalkDir(os.DirFS(doctest.Path(t, ".")), ".", func(path string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case d.IsDir() && path != "." && isLocalDirectory(d.Name()):
-			return fs.SkipDir
-		case strings.HasSuffix(path, "_test.go"):
-			all.WriteString(doctest.Read(t, path))
+	for _, path := range filesUnder(t, doctest.Path(t, "."), ".go") {
+		if strings.HasSuffix(path, "_test.go") {
+			text, err := os.ReadFile(path)
+			require.NoError(t, err)
+			all.Write(text)
 		}
-		return nil
-	}))
+	}
 	return all.String()
 }
 

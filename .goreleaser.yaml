@@ -26,7 +26,7 @@ builds:
 # The commit time precedes the hash so that package managers sort snapshots by age. In deb and rpm,
 # "-dev" becomes "~dev", which sorts after the last release and before the next.
 snapshot:
-  version_template: "0.11.0-dev.{{ .CommitTimestamp }}.g{{ .ShortCommit }}"
+  version_template: "0.12.0-dev.{{ .CommitTimestamp }}.g{{ .ShortCommit }}"
 
 archives:
   - files: [LICENSE, README.md, CHANGELOG.md, deploy/kvonce.service,

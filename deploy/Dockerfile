@@ -9,7 +9,7 @@ RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache
 RUN install -d -m 0700 /state/kvonce && install -d -m 1777 /base/tmp
 
 FROM scratch
-LABEL org.opencontainers.image.version="0.11.0"
+LABEL org.opencontainers.image.version="0.12.0-dev"
 COPY --from=build /base/ /
 COPY --from=build /out/ /usr/bin/
 # The continuous backup needs the public CAs to verify an S3 endpoint.

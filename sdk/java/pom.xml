@@ -5,7 +5,7 @@
 
   <groupId>io.kvonce</groupId>
   <artifactId>kvonce-parent</artifactId>
-  <version>0.11.0</version>
+  <version>0.12.0-dev</version>
   <packaging>pom</packaging>
   <description>The Java libraries of kvonce.</description>
 

@@ -15,11 +15,11 @@ import (
 
 // Versions lists the commits of the releases, oldest first. The data that any of them wrote must
 // open in every later version.
-var Versions = []string{V010, V020, V030, V040, V050, V060, V070, V080, V090, V0100}
+var Versions = []string{V010, V020, V030, V040, V050, V060, V070, V080, V090, V0100, V0110}
 
 // Latest is the last release. The programs that follow its manual must keep working, and its
 // clusters must upgrade node by node.
-const Latest = V0100
+const Latest = V0110
 
 // The commits of the releases.
 const (
@@ -34,18 +34,19 @@ const (
 	V090 = "3542dc41e6472dc39898a07265761e2134333b9d"
 
 	V0100 = "74e6cfa95e2c0fd87a7aebdf8c25b3b82b17a366"
+	V0110 = "cd6e16adb9b35611fb0f164af857bcb6d8a40114"
 )
 
 // Levels maps each commit in Versions to the highest feature level that the release supports.
 var Levels = map[string]uint32{
-	V010: 1, V020: 2, V030: 3, V040: 4, V050: 5, V060: 6, V070: 6, V080: 6, V090: 7, V0100: 7,
+	V010: 1, V020: 2, V030: 3, V040: 4, V050: 5, V060: 6, V070: 6, V080: 6, V090: 7, V0100: 7, V0110: 8,
 }
 
 // Numbers maps each commit in Versions to the release's version number. The programs of 0.4.0
 // report 0.4.0-dev, and earlier ones report no number.
 var Numbers = map[string]string{
 	V010: "0.1.0", V020: "0.2.0", V030: "0.3.0", V040: "0.4.0", V050: "0.5.0", V060: "0.6.0", V070: "0.7.0",
-	V080: "0.8.0", V090: "0.9.0", V0100: "0.10.0",
+	V080: "0.8.0", V090: "0.9.0", V0100: "0.10.0", V0110: "0.11.0",
 }
 
 // Supporting returns the releases that support a feature level, oldest first.

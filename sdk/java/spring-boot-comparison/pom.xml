@@ -111,7 +111,7 @@
         <dependency>
           <groupId>io.kvonce</groupId>
           <artifactId>kvonce-spring-boot-starter</artifactId>
-          <version>0.11.0</version>
+          <version>0.12.0-dev</version>
         </dependency>
       </dependencies>
       <build>

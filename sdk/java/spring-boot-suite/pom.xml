@@ -6,7 +6,7 @@
   <parent>
     <groupId>io.kvonce</groupId>
     <artifactId>kvonce-parent</artifactId>
-    <version>0.11.0</version>
+    <version>0.12.0-dev</version>
   </parent>
   <artifactId>kvonce-spring-boot-suite</artifactId>
   <description>The starter's conformance worker, failover program and benchmarks. Only .ci/spring builds them.</description>

@@ -6,7 +6,7 @@
   <parent>
     <groupId>io.kvonce</groupId>
     <artifactId>kvonce-parent</artifactId>
-    <version>0.11.0</version>
+    <version>0.12.0-dev</version>
   </parent>
   <artifactId>kvonce-spring-boot-testing</artifactId>
   <description>An application that is tested as docs/sql/spring.md shows. Only .ci/spring builds it,

@@ -53,7 +53,7 @@ from ._store.sync_watch import Watch
 from ._store.watch import WatchOptions
 from ._txn import Compare, Op, OpResult, TxnResult
 
-__version__ = "0.11.0"
+__version__ = "0.12.0.dev0"
 
 __all__ = [
     "Action",

@@ -4,7 +4,7 @@ go 1.26.8
 
 require (
 	github.com/gin-gonic/gin v1.7.7 // Importers inherit this minimum, so keep it low.
-	github.com/kvonce/kvonce v0.0.0
+	github.com/kvonce/kvonce v0.0.0-20270109205042-cd6e16adb9b3
 	github.com/stretchr/testify v1.12.1
 )
 

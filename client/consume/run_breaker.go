@@ -12,14 +12,12 @@ import (
 // A failed message is blamed when an attempt that started later succeeds, because the dependency was
 // up then. The other failures are unexplained. The breaker is open while those are the majority, so
 // messages that fail among successes cannot open it, however many they are, and a few of them cannot
-// keep it closed during an outage. Blame is ignored while the failures are transient (see [odds]).
+// keep it closed during an outage. A message loses its blame if its failures look transient (see
+// [odds]).
 
 const (
 	// breakerThreshold is how many messages must have unexplained failures to open the breaker.
 	breakerThreshold = 5
-	// lastingOutage is when an outage that followed transient failures ends all blame. Its failed
-	// probes distort the odds, so a single success would otherwise make that blame count again.
-	lastingOutage = 15 * time.Second
 	// veteranFailures is how many counted failures of earlier deliveries make a message a veteran.
 	// An outage leaves fewer than breakerThreshold veterans, so any further ones are blamed.
 	veteranFailures = 3
@@ -46,6 +44,7 @@ type breaker struct {
 	blamed      map[*failing]bool // only unsettled messages
 	pending     int               // the number of unsettled messages that have failed
 	odds        odds              // since the last time that none was pending
+	lastSuccess uint64            // the highest number of a successful attempt, apart from probes
 	veterans    int
 	releasedAt  time.Time // when the last pending one was released; zero after another failure
 	expired     bool      // whether an outage has reached maxOpen, and nothing has succeeded since
@@ -55,7 +54,10 @@ type breaker struct {
 type failing struct {
 	since   time.Time // the first failure
 	attempt uint64    // the number of the latest attempt that failed
-	veteran bool
+	// failures includes those of earlier deliveries. amongSuccesses is how many of them came before
+	// the latest success; the others may belong to an outage.
+	failures, amongSuccesses uint64
+	veteran                  bool
 	// blameless reports that the message has left the worker, or that its error is RetryLater.
 	blameless bool
 }
@@ -77,27 +79,13 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 		b.reset()
 	}
 	b.releasedAt = time.Time{}
-	if !IsRetryLater(err) {
-		b.odds.record(s.failing != nil || inherited > 0, false)
-	}
 	if s.failing == nil {
-		s.failing = &failing{since: time.Now()}
+		s.failing = &failing{since: time.Now(), failures: inherited}
 		b.pending++
 	}
 	f := s.failing
-	f.attempt, f.blameless = s.attempt, IsRetryLater(err)
-	if o := b.outage.Load(); o != nil && b.odds.transient && time.Since(o.start) >= lastingOutage {
-		clear(b.blamed)
-	}
-	if (!b.blamed[f] || b.odds.transient) && !b.expired {
-		b.unexplained[s.Message.Key] = f
-	}
-	if inherited >= veteranFailures && !f.veteran {
-		f.veteran = true
-		if b.veterans++; b.veterans >= breakerThreshold {
-			b.blame(s.Message.Key, f)
-		}
-	}
+	b.count(f, s.attempt, err)
+	b.classify(s.Message.Key, f, inherited)
 	if !b.suspectsOutage() {
 		b.close("the failing messages also failed among successes; resuming at full concurrency")
 	} else if b.outage.Load() == nil {
@@ -109,6 +97,36 @@ func (b *breaker) recordFailure(s *supervisor, inherited uint64, err error) bool
 	return b.outage.Load() != nil && time.Since(f.since) < b.maxOpen
 }
 
+// count adds a failed attempt to the message's record and to the odds.
+func (b *breaker) count(f *failing, attempt uint64, err error) {
+	if f.attempt < b.lastSuccess {
+		f.amongSuccesses = f.failures
+	}
+	f.attempt = attempt
+	f.blameless = IsRetryLater(err)
+	if !f.blameless {
+		b.odds.record(f.failures, false)
+	}
+	f.failures++
+}
+
+// classify decides whether a message that has just failed is blamed or unexplained.
+func (b *breaker) classify(key string, f *failing, inherited uint64) {
+	if b.odds.transient(f.amongSuccesses) {
+		delete(b.blamed, f)
+	}
+	if !b.blamed[f] && !b.expired {
+		b.unexplained[key] = f
+	}
+	if inherited >= veteranFailures && !f.veteran {
+		f.veteran = true
+		b.veterans++
+		if b.veterans >= breakerThreshold {
+			b.blame(key, f)
+		}
+	}
+}
+
 // recordSuccess blames the messages that failed in earlier attempts, unless the attempt was a probe.
 // The dependency has recovered then, which explains their failures.
 func (b *breaker) recordSuccess(s *supervisor, p probe) {
@@ -117,11 +135,16 @@ func (b *breaker) recordSuccess(s *supervisor, p probe) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if s.failing == nil || !s.failing.blameless {
-		b.odds.record(s.failing != nil, true)
+	switch {
+	case s.failing == nil:
+		b.odds.record(0, true)
+	case !s.failing.blameless:
+		b.odds.record(s.failing.failures, true)
 	}
 	if p.outage != nil && p.outage == b.outage.Load() {
 		clear(b.unexplained)
+	} else {
+		b.lastSuccess = max(b.lastSuccess, s.attempt)
 	}
 	for key, f := range b.unexplained {
 		if f.attempt < s.attempt {
@@ -170,7 +193,7 @@ func (b *breaker) reset() {
 }
 
 func (b *breaker) suspectsOutage() bool {
-	return len(b.unexplained) >= breakerThreshold && (b.odds.transient || len(b.unexplained) >= len(b.blamed))
+	return len(b.unexplained) >= breakerThreshold && len(b.unexplained) >= len(b.blamed)
 }
 
 func (b *breaker) open(active context.Context) {

@@ -1,4 +1,4 @@
-"""Objects outlive an upgrade in task queues and caches, so a release's pickles must load.
+"""Results and errors outlive an upgrade in task queues and caches, so a release's pickles must load.
 
 To record a release's pickles, run this file with that release's sdk/python/src as PYTHONPATH.
 """
@@ -7,7 +7,6 @@ import asyncio
 import copy
 import pickle
 import sqlite3
-import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -18,12 +17,12 @@ from typing import Any
 
 import kvonce
 import pytest
+from kvonce._lifetime import Term
+from kvonce._store.session_flows import _ephemeral_lost
 from kvonce.asgi import Problem
 from pickled_objects import connect, objects
 
 PICKLES = Path(__file__).parent / "pickles"
-# Times, process IDs, a name for the log, and a flag that the first message sets.
-MAY_DIFFER = {"Throttle._due", "Database._idle", "Database._consumer", "SqlInbox._knows_retention"}
 
 
 def errors() -> list[object]:
@@ -65,6 +64,12 @@ def values() -> list[object]:
     ]
 
 
+def result_with_lifetime() -> kvonce.TxnResult:
+    """Return the result of a session's transaction that wrote an ephemeral key."""
+    term = Term((0, 0), 1, "lapsed", _ephemeral_lost)
+    return kvonce.TxnResult(True, (), 3, kvonce.Lifetime(term))
+
+
 def state(value: object) -> object:
     return (value.args, vars(value)) if isinstance(value, Exception) else value
 
@@ -77,9 +82,18 @@ def test_the_errors_and_results_that_a_release_pickled_still_load() -> None:
         assert state(value) == state(expected[type(value)])
 
 
-@pytest.fixture(params=sorted(PICKLES.glob("objects/*.pickle")), ids=lambda path: path.stem)
-def released(request: pytest.FixtureRequest) -> Any:
-    return pickle.loads(request.param.read_bytes())
+@pytest.mark.parametrize("path", sorted(PICKLES.glob("lifetimes/*.pickle")), ids=lambda path: path.stem)
+def test_the_lifetime_of_a_result_that_a_release_pickled_reports_its_loss(path: Path) -> None:
+    result = pickle.loads(path.read_bytes())
+    with pytest.raises(kvonce.KvonceError) as raised:
+        result.lifetime.check()
+    assert raised.value.code == "EPHEMERAL_LOST"
+
+
+@pytest.fixture
+def unpickled() -> Any:
+    """Return the objects as a worker process would receive them."""
+    return pickle.loads(pickle.dumps(objects()))
 
 
 @pytest.fixture
@@ -87,28 +101,6 @@ def database(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[sqlite
     monkeypatch.chdir(tmp_path)
     with closing(connect()) as connection:
         yield connection
-
-
-def assert_current(loaded: Any, new: Any) -> None:
-    """Loading skips __init__, so a new attribute needs a default in its class."""
-    assert type(loaded) is type(new)
-    if isinstance(new, list):
-        for pair in zip(loaded, new, strict=True):
-            assert_current(*pair)
-    elif type(new).__module__.startswith("kvonce."):
-        for name, value in vars(new).items():
-            assert hasattr(loaded, name)
-            if f"{type(new).__name__}.{name}" not in MAY_DIFFER:
-                assert_current(getattr(loaded, name), value)
-    elif isinstance(new, Iterator):
-        assert next(loaded) == next(new)
-    else:
-        assert loaded == new
-
-
-@pytest.mark.parametrize("name", ["inboxes", "outboxes", "consumer", "async_consumer", "rabbit_source", "kafka_source"])
-def test_a_pickled_object_has_its_settings_and_the_current_statements(released: Any, name: str) -> None:
-    assert_current(released[name], objects()[name])
 
 
 class TenantInbox(kvonce.SqlInbox):
@@ -127,21 +119,8 @@ def test_a_subclass_with_slots_can_be_copied(subclass: Any) -> None:
         assert (copied.tenant, copied.schema()) == ("first", tables.schema())
 
 
-def test_pickled_classes_and_functions_are_the_current_ones(released: Any) -> None:
-    for (module, name), value in released["exports"].items():
-        if getattr(value, "__module__", "").startswith("kvonce"):
-            assert value is getattr(sys.modules[module], name)
-
-
-def test_a_pickled_lifetime_reports_its_loss(released: Any) -> None:
-    for lifetime, code in zip(released["lifetimes"], ["EPHEMERAL_LOST", "LOCK_LOST"], strict=True):
-        with pytest.raises(kvonce.KvonceError) as raised:
-            lifetime.check()
-        assert raised.value.code == code
-
-
-def test_a_pickled_inbox_deduplicates_and_cleans_up(released: Any, database: sqlite3.Connection) -> None:
-    inbox = released["inboxes"][0]
+def test_a_pickled_inbox_deduplicates_and_cleans_up(unpickled: Any, database: sqlite3.Connection) -> None:
+    inbox = unpickled["inbox"]
     inbox.create_schema(database)
     with database:
         database.execute("BEGIN")
@@ -150,8 +129,8 @@ def test_a_pickled_inbox_deduplicates_and_cleans_up(released: Any, database: sql
     assert inbox.cleanup(database) == 1
 
 
-def test_a_pickled_outbox_relays_its_events(released: Any, database: sqlite3.Connection) -> None:
-    outbox, stop = released["outboxes"][0], threading.Event()
+def test_a_pickled_outbox_relays_its_events(unpickled: Any, database: sqlite3.Connection) -> None:
+    outbox, stop = unpickled["outbox"], threading.Event()
     outbox.create_schema(database)
     with database:
         database.execute("BEGIN")
@@ -160,14 +139,14 @@ def test_a_pickled_outbox_relays_its_events(released: Any, database: sqlite3.Con
     assert database.execute("SELECT * FROM kvonce_outbox_events").fetchall() == []
 
 
-def test_pickled_consumers_decide(released: Any, database: sqlite3.Connection) -> None:
-    released["inboxes"][0].create_schema(database)
+def test_pickled_consumers_decide(unpickled: Any, database: sqlite3.Connection) -> None:
+    unpickled["inbox"].create_schema(database)
     messages = [kvonce.BrokerMessage(body) for body in (b"2", b"2", b"1")]
-    with closing(released["consumer"]) as consumer:
+    with closing(unpickled["consumer"]) as consumer:
         assert [consumer.attempt(each).status for each in messages] == ["applied", "duplicate", "stale"]
-    assert asyncio.run(released["async_consumer"].attempt_async(messages[0])).status == "waiting"
+    assert asyncio.run(unpickled["async_consumer"].attempt_async(messages[0])).status == "waiting"
 
 
 if __name__ == "__main__":
     (PICKLES / f"{kvonce.__version__}.pickle").write_bytes(pickle.dumps(errors() + values()))
-    (PICKLES / "objects" / f"{kvonce.__version__}.pickle").write_bytes(pickle.dumps(objects()))
+    (PICKLES / "lifetimes" / f"{kvonce.__version__}.pickle").write_bytes(pickle.dumps(result_with_lifetime()))

@@ -39,7 +39,6 @@ from ._lifetime import Lifetime
 from ._outbox.outbox import SqlOutbox
 from ._outbox_attempt import OutboxAttempt
 from ._outbox_event import OutboxEvent, OutboxStatus
-from ._pickles import add_former_names as _add_former_names
 from ._result import Receipt, Serializer
 from ._sql.inbox import SqlInbox
 from ._sql.limit_reads import limit_reads
@@ -121,5 +120,3 @@ __all__ = [
     "idempotency_key_of",
     "limit_reads",
 ]
-
-_add_former_names()

@@ -66,8 +66,6 @@ class KafkaSource:
         skip_tombstones: Commits past the records whose value is null, without calling the consumer.
     """
 
-    _skip_tombstones = False  # An older pickle lacks it.
-
     def __init__(
         self,
         config: Mapping[str, Any],

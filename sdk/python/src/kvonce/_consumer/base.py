@@ -58,10 +58,6 @@ class ConsumerOptions(TypedDict, total=False):
 class Consumer(ABC):
     """What `SqlConsumer` and `ClusterConsumer` have in common. Threads can share a consumer."""
 
-    # An older pickle lacks these attributes.
-    _stale = _stale_reported = 0
-    _stale_due = 0.0
-
     def __init__(
         self, name: bytes, key: KeyFunction, handler: Callable[..., object], options: ConsumerOptions, is_async: bool
     ) -> None:
@@ -84,6 +80,9 @@ class Consumer(ABC):
         self._running: dict[int, Job] = {}
         self._warnings = Throttle()
         self._applied = 0
+        self._stale = 0
+        self._stale_reported = 0
+        self._stale_due = 0.0
 
     def run(
         self, source: Source, stop: threading.Event | None = None, *, concurrency: int = 1, drain_timeout: Duration = 20

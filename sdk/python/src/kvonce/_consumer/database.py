@@ -26,14 +26,11 @@ _log = logging.getLogger("kvonce")
 class Database:
     """Reuses the connections that have no pool, until they have an error."""
 
-    # An older pickle lacks these attributes.
-    _consumer = ""  # only for a warning
-    _has_warned = False
-
     def __init__(
         self, consumer: str, connect: Callable[[], Any], context: Context, dialect: str, is_async: bool
     ) -> None:
-        self._consumer = consumer
+        self._consumer = consumer  # only for a warning
+        self._has_warned = False
         self._connect = connect
         self._context = context
         self._dialect = dialect

@@ -20,7 +20,6 @@ def responding(status):
         (408, {}, False),
         (425, {}, False),
         (429, {}, False),
-        (429, {"strict_refusals": True}, False),
         (408, {"refusals": [408]}, True),
         (429, {"refusals": [429]}, True),
         (429, {"rerunnable": True}, True),
@@ -83,11 +82,6 @@ def test_an_outer_instance_cannot_make_a_handler_rerunnable():
     with pytest.raises(ValueError, match="only the outer instance is rerunnable"):
         server.run()
     assert server.nodes.calls() == ["begin", "abandon"]
-
-
-def test_strict_refusals_cannot_be_turned_off():
-    with pytest.raises(kvonce.KvonceError, match="in refusals"):
-        Server(responding(429), strict_refusals=False)
 
 
 def test_an_outer_instance_cannot_add_a_refusal():

@@ -12,7 +12,7 @@ from contextlib import suppress
 from urllib.parse import quote
 
 from ._async_client import AsyncClient
-from ._encoding import Data, Duration, Json, dump_json, to_bytes, to_flag, to_integer, to_seconds
+from ._encoding import Data, Duration, Json, dump_json, to_bytes, to_integer, to_seconds
 from ._errors import ConflictError, InProgressError, KvonceError, NotSent, ResultUnavailableError, invalid
 from ._fingerprint import Digest
 from ._frameworks import hides_failed_streams
@@ -79,7 +79,6 @@ class IdempotencyMiddleware:
             then cancelled, as it is when another attempt takes over.
         refusals: Statuses that the application returns only before any side effect, such as 401
             and 403, or 429 from a rate limiter. They have the effect of `nothing_done`.
-        strict_refusals: Must be true: 425 and 429 count like 5xx, unless they are in `refusals`.
         max_request: The largest body of a request that has a key, in bytes.
         max_response: The largest body that is stored. The retries of a larger one get 410.
         format_error: Returns the JSON body for one of the middleware's own errors.
@@ -102,7 +101,6 @@ class IdempotencyMiddleware:
         wait: Duration = 2,
         grace: Duration = 60,
         refusals: Iterable[int] = (),
-        strict_refusals: bool = True,
         max_request: int = 8 << 20,
         max_response: int = 256 << 10,
         format_error: Callable[[Problem], object] | None = None,
@@ -117,8 +115,6 @@ class IdempotencyMiddleware:
                 raise invalid(f"{name} must be a function that is not async")
         if isinstance(required, str) or isinstance(deciding, str):
             raise invalid("required and deciding must be lists of names, not a str")
-        if not to_flag("strict_refusals", strict_refusals):
-            raise invalid("strict_refusals must be true; list 425 or 429 in refusals if it never follows a side effect")
         self._app, self._client, self._service, self._principal = app, client, service, principal
         self._key, self._fingerprint, self._format_error = key, fingerprint, format_error
         self._required, self._deciding = [method.upper() for method in required], list(deciding)

@@ -235,8 +235,7 @@ func (r *request) hasBody() bool {
 
 const rawBytes, jsonText = "application/octet-stream", "application/json"
 
-// valueWithHeaders is a raw value whose metadata is in headers. It has a type of its own, so that a
-// client can accept JSON from a node that lacks those headers.
+// valueWithHeaders is a raw value whose metadata is in headers.
 const valueWithHeaders = "application/vnd.kvonce.value"
 
 func prefersJSON(h http.Header) bool {

@@ -37,9 +37,14 @@ def entry(key, value=b""):
     return fields
 
 
+def value_response(value: bytes) -> httpx.Response:
+    headers = {"Kvonce-Version": "1", "Kvonce-Create-Revision": "2", "Kvonce-Mod-Revision": str(2**64 - 1)}
+    return httpx.Response(200, content=value, headers=headers)
+
+
 def test_any_key_and_value_survives_the_url_and_json():
     for key, value in zip(samples(1), samples(2), strict=False):
-        nodes = Nodes(WRITTEN, ok(succeeded=True, ops=[], revision=1), ok(**entry(key, value)))
+        nodes = Nodes(WRITTEN, ok(succeeded=True, ops=[], revision=1), value_response(value))
         client = nodes.client()
         assert client.put(key, value) == 9
         assert client.compare_and_swap(key, value, key)

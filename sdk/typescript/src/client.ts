@@ -128,7 +128,7 @@ export class Client {
     checkFields("options", options, CALL_OPTIONS);
     const path = `/v1/kv/${pathSegment(key)}`;
     const keyBytes = Uint8Array.from(toBytes("key", key));
-    const headers = { Accept: `${VALUE_TYPE}, application/json` };
+    const headers = { Accept: VALUE_TYPE };
     const decode = (reply: Reply): Entry => decodeEntry(keyBytes, reply);
     try {
       return await this.#transport.send({ ...READ, path, headers, decode }, this.#limits(options));
@@ -415,12 +415,12 @@ function expectNoContent({ status }: Reply): void {
   if (status !== 201 && status !== 204) throw new TypeError(`unexpected status ${status}`);
 }
 
-function decodeEntry(key: Uint8Array, { body, value, headers }: Reply): Entry {
+function decodeEntry(key: Uint8Array, { value, headers }: Reply): Entry {
+  if (value === undefined) throw new TypeError(`the response does not have the type ${VALUE_TYPE}`);
   const header = (name: string): bigint | undefined => {
     const text = headers.get(name);
     return text === null ? undefined : BigInt(text);
   };
-  if (value === undefined) return new Entry({ ...parseObject(body), ttl_ms: header("Kvonce-Ttl-Ms") });
   const metadata = {
     version: header("Kvonce-Version"),
     create_revision: header("Kvonce-Create-Revision"),

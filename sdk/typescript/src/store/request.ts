@@ -3,7 +3,7 @@ import type { Failure, RequestKind } from "./failure.js";
 /** The part of `fetch` that the client uses. It must honor `init.signal` and `init.redirect`. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
 
-/** A raw value with its metadata in headers. A node that does not know this type responds with JSON. */
+/** A raw value with its metadata in headers. */
 export const VALUE_TYPE = "application/vnd.kvonce.value";
 
 /** A response with a 2xx status. */

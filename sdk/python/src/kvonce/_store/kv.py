@@ -31,9 +31,8 @@ T = TypeVar("T")
 # Most reverse listings want only the last few keys, so their pages start small and grow.
 _REVERSE_GROWTH = 10
 
-# A raw value with its metadata in headers. A node that does not know this type responds with JSON.
-_VALUE_TYPE = "application/vnd.kvonce.value"
-_ACCEPT_VALUE = {"Accept": f"{_VALUE_TYPE}, application/json"}
+# A raw value with its metadata in headers.
+_ACCEPT_VALUE = {"Accept": "application/vnd.kvonce.value"}
 
 
 def get(cluster: Cluster, key: Data, timeout: Duration | None) -> Flow[Entry | None]:
@@ -166,15 +165,6 @@ def _path(route: str, key: Data) -> str:
 
 
 def _parse_get(key: bytes, response: httpx.Response) -> Entry:
-    if response.headers.get("Content-Type") == _VALUE_TYPE:
-        return _parse_value(key, response)
-    fields = response.json()
-    if isinstance(fields, dict) and (ttl := response.headers.get("Kvonce-Ttl-Ms")):
-        fields["ttl_ms"] = int(ttl)
-    return parse_entry(fields)
-
-
-def _parse_value(key: bytes, response: httpx.Response) -> Entry:
     headers = response.headers
     ttl_ms = headers.get("Kvonce-Ttl-Ms")
     return Entry(

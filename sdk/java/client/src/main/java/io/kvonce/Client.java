@@ -105,7 +105,7 @@ public final class Client implements AutoCloseable {
     /** Reads a binary key. */
     public Optional<Entry> get(byte[] key) {
         Request<Entry> request = newRead(path("kv", key), response -> Entry.read(key.clone(), response));
-        request.headers.put("Accept", Entry.VALUE_TYPE + ", application/json");
+        request.headers.put("Accept", Entry.VALUE_TYPE);
         return find(request);
     }
 

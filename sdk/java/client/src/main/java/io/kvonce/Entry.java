@@ -16,18 +16,13 @@ import org.jspecify.annotations.Nullable;
  */
 public record Entry(
         byte[] key, byte[] value, long version, long createRevision, long modRevision, @Nullable Duration ttl) {
-    /** A raw value with its metadata in headers. A node that does not know this type responds with JSON. */
+    /** A raw value with its metadata in headers. */
     static final String VALUE_TYPE = "application/vnd.kvonce.value";
 
     /** Reads the response to a get. */
     static Entry read(byte[] key, HttpResponse<byte[]> response) {
         HttpHeaders headers = response.headers();
         OptionalLong ttl = headers.firstValueAsLong("Kvonce-Ttl-Ms");
-        if (!headers.allValues("Content-Type").contains(VALUE_TYPE)) {
-            Json json = Json.parse(response.body());
-            ttl.ifPresent(millis -> json.put("ttl_ms", millis));
-            return read(json);
-        }
         return new Entry(key, response.body(), number(headers, "Kvonce-Version"),
                 number(headers, "Kvonce-Create-Revision"), number(headers, "Kvonce-Mod-Revision"),
                 ttl.isPresent() ? Duration.ofMillis(ttl.getAsLong()) : null);

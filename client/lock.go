@@ -35,7 +35,7 @@ type lockOptions struct {
 
 // LockTTL sets how long a crashed or unreachable holder blocks the lock. The default is
 // [DefaultLockTTL]. The client renews the lock automatically, every sixth of the TTL. It gives the
-// lock up when 90% of the TTL, less 250 ms, has passed since it sent the last successful renewal.
+// lock up when 90% of the TTL has passed since it sent the last successful renewal.
 func LockTTL(d time.Duration) LockOption { return func(o *lockOptions) { o.ttl = d } }
 
 // LockValue stores a value with the lock, such as the holder's address. See [Election.Leader].

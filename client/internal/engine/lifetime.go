@@ -9,17 +9,13 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// clockStepMargin allows for a leader of version 0.9.0, which a cluster still accepts as a member.
-// Its timestamps can lag real time by up to 200 ms, and its clock later catches up.
-const clockStepMargin = 250 * time.Millisecond
-
 // checksPerLifetime is how many times a lifetime checks the clock before its deadline. A single
 // timer is not enough, because it fires late if the machine is suspended.
 const checksPerLifetime = 20
 
 // SafeDuration returns how long a registration is guaranteed to exist after a successful request
 // was sent. It subtracts 10% of the TTL to allow for clock drift.
-func SafeDuration(ttl time.Duration) time.Duration { return ttl - ttl/10 - clockStepMargin }
+func SafeDuration(ttl time.Duration) time.Duration { return ttl - ttl/10 }
 
 // Lifetime is a context that is cancelled before the cluster can expire a registration and delete
 // its ephemeral keys and locks. Its methods never take the driver's mutex, because callers pass the

@@ -103,7 +103,7 @@ def test_abandoned_write_holds_the_window_until_it_is_cancelled():
 
 
 def test_only_the_log_decides_that_a_lost_write_was_not_applied():
-    registry = Registry(RESET, problem(400, "INVALID_ARGUMENT", "not_applied"))  # as a released node responds
+    registry = Registry(RESET, problem(400, "INVALID_ARGUMENT", "not_applied"))  # without a log index
     with registry.client() as client:
         session = client.session()
         with pytest.raises(kvonce.OutcomeUnknownError) as raised:
@@ -255,9 +255,9 @@ def test_lock_is_lost_before_its_ttl(monkeypatch, jump):
     registry = Registry(applied(number=7, key=KEY, ahead=[]), ttl_ms=60_000)
     with registry.client() as client:
         lock = client.session().lock("job", ttl=60)
-        elapsed = 53.74
+        elapsed = 53.99
         lock.check()
-        elapsed = 53.75
+        elapsed = 54
         assert lock.lost.is_set()
         elapsed = 0
         for use in (lock.check, lambda: lock.put("k", "v"), lock.unlock):

@@ -178,7 +178,7 @@ timedTest("a lock is lost before its TTL, counted from when the last renewal was
   const { session, to } = fakeSession({ txn: joined, keepalive: inTurn(after(900, json({})), connectionRefused) });
   const lock = await session.lock("job");
   await aborted(lock.signal);
-  assert.ok(Math.abs(clock.now - to("keepalive")[0].at - 8750) <= 1, `lost at ${clock.now}`);
+  assert.ok(Math.abs(clock.now - to("keepalive")[0].at - 9000) <= 1, `lost at ${clock.now}`);
   assert.ok((await failure(lock.put("k", "v"))) instanceof LockLostError);
   assert.ok((await failure(lock.unlock())) instanceof LockLostError);
   const renewals = to("keepalive").length;

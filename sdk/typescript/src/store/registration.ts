@@ -27,9 +27,9 @@ export interface Owner {
 
 export type Decode<T> = (registration: Registration, json: JsonObject) => T;
 
-/** Allows for 10% of clock drift, and for older leaders, whose timestamps lag by up to 200 ms. */
+/** Allows for 10% of clock drift. */
 export function marginMs(ttlMs: number): number {
-  return ttlMs / 10 + 250;
+  return ttlMs / 10;
 }
 
 /** Whether the cluster no longer has the registration. */

@@ -39,8 +39,8 @@ _STAND_IN = b'{"compare":[{"key":"-","exists":true}]}'
 
 
 def margin(ttl: float) -> float:
-    """Allow for 10% of clock drift, and for older leaders, whose timestamps lag by up to 200 ms."""
-    return ttl / 10 + 0.25
+    """Allow for 10% of clock drift."""
+    return ttl / 10
 
 
 def is_over(error: KvonceError) -> bool:

@@ -29,8 +29,8 @@ public final class Lifetime {
 
     Lifetime(Moment sent, long ttlMillis) {
         renewed = sent;
-        // This allows for 10% of clock drift, and for older leaders, whose timestamps lag by up to 200 ms.
-        termMillis = ttlMillis - ttlMillis / 10 - 250;
+        // This allows for 10% of clock drift.
+        termMillis = ttlMillis - ttlMillis / 10;
     }
 
     /** Returns whether the keys are lost. A loss is final. */

@@ -12,12 +12,16 @@ import (
 // A failed message is blamed when an attempt that started later succeeds, because the dependency was
 // up then. The other failures are unexplained. The breaker is open while those are the majority, so
 // messages that fail among successes cannot open it, however many they are, and a few of them cannot
-// keep it closed during an outage. A message loses its blame if its failures look transient (see
-// [odds]).
+// keep it closed during an outage. A message's blame is ignored while its failures look transient
+// (see [odds]).
 
 const (
 	// breakerThreshold is how many messages must have unexplained failures to open the breaker.
 	breakerThreshold = 5
+	// lastingOutage is when an outage ends the blame of its messages. Its failed probes distort the
+	// odds, so a single success would otherwise make that blame count again. A shorter one may be a
+	// wrong guess.
+	lastingOutage = 15 * time.Second
 	// veteranFailures is how many counted failures of earlier deliveries make a message a veteran.
 	// An outage leaves fewer than breakerThreshold veterans, so any further ones are blamed.
 	veteranFailures = 3
@@ -57,7 +61,9 @@ type failing struct {
 	// failures includes those of earlier deliveries. amongSuccesses is how many of them came before
 	// the latest success; the others may belong to an outage.
 	failures, amongSuccesses uint64
-	veteran                  bool
+	// wasBlamed stays set while the blame is ignored, so that it returns if the odds change.
+	wasBlamed bool
+	veteran   bool
 	// blameless reports that the message has left the worker, or that its error is RetryLater.
 	blameless bool
 }
@@ -112,11 +118,13 @@ func (b *breaker) count(f *failing, attempt uint64, err error) {
 
 // classify decides whether a message that has just failed is blamed or unexplained.
 func (b *breaker) classify(key string, f *failing, inherited uint64) {
-	if b.odds.transient(f.amongSuccesses) {
+	if f.wasBlamed && !b.odds.transient(f.amongSuccesses) {
+		b.blame(key, f)
+	} else {
 		delete(b.blamed, f)
-	}
-	if !b.blamed[f] && !b.expired {
-		b.unexplained[key] = f
+		if !b.expired {
+			b.unexplained[key] = f
+		}
 	}
 	if inherited >= veteranFailures && !f.veteran {
 		f.veteran = true
@@ -141,7 +149,11 @@ func (b *breaker) recordSuccess(s *supervisor, p probe) {
 	case !s.failing.blameless:
 		b.odds.record(s.failing.failures, true)
 	}
-	if p.outage != nil && p.outage == b.outage.Load() {
+	o := b.outage.Load()
+	if o != nil && time.Since(o.start) >= lastingOutage {
+		b.acquitUnexplained()
+	}
+	if o != nil && o == p.outage {
 		clear(b.unexplained)
 	} else {
 		b.lastSuccess = max(b.lastSuccess, s.attempt)
@@ -161,7 +173,15 @@ func (b *breaker) recordSuccess(s *supervisor, p probe) {
 func (b *breaker) blame(key string, f *failing) {
 	delete(b.unexplained, key)
 	if !f.blameless {
+		f.wasBlamed = true
 		b.blamed[f] = true
+	}
+}
+
+// acquitUnexplained keeps the earlier blame of the unexplained messages from returning.
+func (b *breaker) acquitUnexplained() {
+	for _, f := range b.unexplained {
+		f.wasBlamed = false
 	}
 }
 

@@ -89,21 +89,57 @@ func TestMessagesThatFailOnceDoNotExcuseThoseThatFailRepeatedly(t *testing.T) {
 	}
 }
 
+// The first retry succeeds, so the next failures open the breaker. A probe then corrects the odds.
+func TestBlameReturnsAfterTheBreakerOpenedBriefly(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		f.publishPattern("1000" + "1000" + strings.Repeat("x000", 30))
+		firstDelay := func(key string) time.Duration {
+			if key == "once-0-0" {
+				return 400 * time.Millisecond
+			}
+			return poisonRetriesFirst(key)
+		}
+		f.startInFixedOrder(20, firstDelay, failsByKind)
+		f.advance(21 * time.Minute)
+		require.Equal(t, 30, len(f.Keys("dead")))
+		require.True(t, f.Empty())
+	})
+}
+
+// startInBrownout starts a worker whose messages fail from 0 to 4 times each for d. After that, they
+// succeed only while isUp returns true.
+func (f *runFixture) startInBrownout(d time.Duration, isUp func() bool) {
+	failuresOf := map[string]int{}
+	for i := range 1000 {
+		failuresOf[fmt.Sprint("m", i)] = i % 5
+	}
+	f.Publish("m", len(failuresOf), Envelope{})
+	end := time.Now().Add(d)
+	oneSecond := func(string) time.Duration { return time.Second }
+	f.startInFixedOrder(100, oneSecond, func(key string, failures int) error {
+		if isUp() || (time.Now().Before(end) && failures == failuresOf[key]) {
+			return nil
+		}
+		return errInjected
+	})
+}
+
 // The outage starts when most messages have failed twice among successes, and before any second
 // retry has shown whether such messages recover.
 func TestOutageAfterOneRoundOfRetriesDeadLettersNothing(t *testing.T) {
 	withRunFixture(t, func(t *testing.T, f *runFixture) {
-		var calls atomic.Int64
 		var repaired atomic.Bool
-		end := time.Now().Add(1500 * time.Millisecond)
-		f.Publish("m", 1000, Envelope{})
-		oneSecond := func(string) time.Duration { return time.Second }
-		f.startInFixedOrder(100, oneSecond, func(string, int) error {
-			if repaired.Load() || (time.Now().Before(end) && calls.Add(1)%4 == 0) {
-				return nil
-			}
-			return errInjected
-		})
+		f.startInBrownout(1500*time.Millisecond, repaired.Load)
+		f.outlastOutage(&repaired)
+	})
+}
+
+func TestOneSuccessInALastingOutageDoesNotBringBackTheBlameOfABrownout(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		var repaired, lucky atomic.Bool
+		f.startInBrownout(10*time.Second, func() bool { return repaired.Load() || lucky.Swap(false) })
+		f.advance(2 * time.Minute)
+		lucky.Store(true)
 		f.outlastOutage(&repaired)
 	})
 }

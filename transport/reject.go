@@ -7,7 +7,7 @@ import "github.com/kvonce/kvonce/transport/kvoncev1"
 func (s *Server) precheck(c Caller, r *kvoncev1.Request) *kvoncev1.Response {
 	switch r.GetKind().(type) {
 	case nil:
-		return reject(kvoncev1.Code_INVALID_ARGUMENT, "request: kind is missing or not supported by this node")
+		return rejectKindless(r)
 	case *kvoncev1.Request_Write, *kvoncev1.Request_Cancel, *kvoncev1.Request_Touch, *kvoncev1.Request_Close:
 		if c.ClientID == 0 {
 			return reject(kvoncev1.Code_INVALID_ARGUMENT, "request: this operation requires a client ID in the hello")
@@ -20,6 +20,16 @@ func (s *Server) precheck(c Caller, r *kvoncev1.Request) *kvoncev1.Response {
 		return LimitRegistration(s.backend, s.pools, c, m)
 	}
 	return nil
+}
+
+// rejectKindless rejects a request in which this version sees no kind. The kind of a later version
+// is decoded as an unknown field.
+func rejectKindless(r *kvoncev1.Request) *kvoncev1.Response {
+	if len(r.ProtoReflect().GetUnknown()) == 0 {
+		return reject(kvoncev1.Code_INVALID_ARGUMENT, "request: kind is missing")
+	}
+	return reject(kvoncev1.Code_UNKNOWN_COMMAND,
+		"request is of an unknown kind; if the client is newer than the node, upgrade all members")
 }
 
 func reject(c kvoncev1.Code, message string) *kvoncev1.Response {

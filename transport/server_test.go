@@ -14,6 +14,7 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/kvonce/kvonce/internal/wire/budget"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -35,6 +36,7 @@ func TestUnaryCallValidatesAndExecutesRequest(t *testing.T) {
 		{"write without client ID", &kvoncev1.CallRequest{Request: write(3)}, kvoncev1.Code_OK, kvoncev1.Code_INVALID_ARGUMENT},
 		{"no hello", &kvoncev1.CallRequest{Request: &kvoncev1.Request{Tag: 3, Kind: &kvoncev1.Request_Read{}}}, kvoncev1.Code_OK, kvoncev1.Code_OK},
 		{"no request", &kvoncev1.CallRequest{}, kvoncev1.Code_OK, kvoncev1.Code_INVALID_ARGUMENT},
+		{"unknown kind", &kvoncev1.CallRequest{Request: futureRequest()}, kvoncev1.Code_OK, kvoncev1.Code_UNKNOWN_COMMAND},
 		{"bad hello", &kvoncev1.CallRequest{Hello: &kvoncev1.Hello{ClientId: 1}, Request: write(3)}, kvoncev1.Code_INVALID_ARGUMENT, 0},
 	}
 	for _, tt := range tests {
@@ -48,6 +50,14 @@ func TestUnaryCallValidatesAndExecutesRequest(t *testing.T) {
 			}
 		})
 	}
+}
+
+// futureRequest returns a request of a kind that a later version of the protocol could define.
+func futureRequest() *kvoncev1.Request {
+	r := &kvoncev1.Request{Tag: 3}
+	tag := protowire.AppendTag(nil, 1000, protowire.BytesType)
+	r.ProtoReflect().SetUnknown(protowire.AppendBytes(tag, nil))
+	return r
 }
 
 // If a call's context is cancelled before the backend responds, the call returns the context's

@@ -76,7 +76,7 @@ func (s *Server) chargeResponse(ctx context.Context, q *kvoncev1.Request, r *kvo
 // start rejects a request or passes it to the backend.
 func (s *Server) start(c Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	if rejection := s.precheck(c, r); rejection != nil {
-		if rejection.GetCode() == kvoncev1.Code_INVALID_ARGUMENT {
+		if code := rejection.GetCode(); code == kvoncev1.Code_INVALID_ARGUMENT || code == kvoncev1.Code_UNKNOWN_COMMAND {
 			s.pools.InvalidRequests.Add(1)
 		}
 		reply(rejection)

@@ -54,6 +54,7 @@ var cases = []testCase{
 	{name: "failed key in messages", run: testFailedKeyInMessages},
 	{name: "failed key in a handler", run: testFailedKeyInHandler},
 	{name: "unknown operation", run: testUnknownOperation},
+	{name: "unknown operation in the words of 0.11.0", run: testUnknownOperationTexts},
 	{name: "unknown operation in a message", run: testUnknownOperationInMessage},
 	{name: "unknown then an older node", run: testUnknownThenOlderNode},
 

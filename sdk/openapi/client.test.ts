@@ -37,7 +37,7 @@ test("a transaction needs no optional field, and its type catches mistakes", asy
   assert.deepEqual([data?.succeeded, data?.ops[1]?.number, data?.ops[2]?.previous?.value], [true, 1, "ada"]);
   // @ts-expect-error The operation is misspelled.
   const misspelled: components["schemas"]["Txn"] = { then: [{ putt: { key: "seat" } }] };
-  assert.equal((await api.POST("/v1/txn", { body: misspelled })).error?.code, "INVALID_ARGUMENT");
+  assert.equal((await api.POST("/v1/txn", { body: misspelled })).error?.code, "UNKNOWN_COMMAND");
 });
 
 test("a message is completed with its fencing token", async () => {

@@ -1,7 +1,6 @@
 package convert
 
 import (
-	"regexp"
 	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
@@ -33,19 +32,9 @@ func Error(op string, node string, r *kvoncev1.Response, o consume.Outcome) *con
 	if r.GetPaused() {
 		return consume.NewHeldError(*e, consume.ErrPaused)
 	}
-	if IsUnknownOperation(r) {
+	if isUnknownCommandOf0110(r) {
 		e.Code = Code(kvoncev1.Code_UNKNOWN_COMMAND)
 		e.Message += "; if the node is older than this client, upgrade all members ('kvclient status' shows their versions)"
 	}
 	return e
-}
-
-// unknownOperation matches the ways in which a node rejects an operation or a comparison that its
-// version lacks. The second is how the last release rejects <= and >=.
-var unknownOperation = regexp.MustCompile(`(of an unknown kind|relation is [56], must be 1 to 4)$`)
-
-// IsUnknownOperation reports whether a node rejected something that its version lacks. The node
-// calls it invalid, which a consumer would blame on the message.
-func IsUnknownOperation(r *kvoncev1.Response) bool {
-	return r.GetCode() == kvoncev1.Code_INVALID_ARGUMENT && unknownOperation.MatchString(r.GetMessage())
 }

@@ -195,7 +195,7 @@ func (e *engine) handleWriteResponse(s *stream, sent attempt, r *kvoncev1.Respon
 	if class == nonRetryable && c.attempts.lost && isAuthFailure(r.GetCode()) {
 		class = s.awaitToken(r)
 	}
-	if class == nonRetryable && c.attempts.lost && c.label != "" && needsUpgrade(r) {
+	if class == nonRetryable && c.attempts.lost && c.label != "" && convert.IsUnknownCommand(r) {
 		class = c.cancelUnsupported(r)
 	}
 	if e.recorder != nil {

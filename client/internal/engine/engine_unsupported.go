@@ -3,21 +3,15 @@ package engine
 import (
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // upgradeRetryDelay is the delay between cancellations that a node is too old to read.
 const upgradeRetryDelay = time.Second
 
-// needsUpgrade reports whether a response rejects a command that the cluster does not support yet.
-func needsUpgrade(r *kvoncev1.Response) bool {
-	return r.GetCode() == kvoncev1.Code_UNKNOWN_COMMAND || convert.IsUnknownOperation(r)
-}
-
-// cancelUnsupported handles such a rejection of a labeled write whose earlier attempt was lost. Only
-// a cancellation can then prove that the write never runs. Ending the call instead would leave its
-// label unknown, and so unusable even after the upgrade.
+// cancelUnsupported handles an unknown command in a labeled write whose earlier attempt was lost.
+// Only a cancellation can then prove that the write never runs. Ending the call instead would leave
+// its label unknown, and so unusable even after the upgrade.
 func (c *call) cancelUnsupported(r *kvoncev1.Response) responseClass {
 	if c.cancelling {
 		r.RetryAfterMs = uint64(upgradeRetryDelay.Milliseconds())

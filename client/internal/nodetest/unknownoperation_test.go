@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	. "github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
@@ -15,10 +16,15 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// futureOp returns an operation as a later version of the protocol could define it.
+// addFutureKind gives a message a kind that a later version of the protocol could define.
+func addFutureKind(m proto.Message) {
+	tag := protowire.AppendTag(nil, 1000, protowire.BytesType)
+	m.ProtoReflect().SetUnknown(protowire.AppendBytes(tag, nil))
+}
+
 func futureOp() Op {
 	op := &kvoncev1.Op{}
-	op.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 1000, protowire.BytesType), nil))
+	addFutureKind(op)
 	return testclient.OpOf(op)
 }
 
@@ -29,7 +35,9 @@ func TestOperationThatTheNodeDoesNotKnowNamesTheRemedy(t *testing.T) {
 		worker := f.connect(WithToken(f.issueToken("worker", 0)))
 		defer testclient.DriverOf(worker).Stop()
 		_, writeErr := worker.Txn().Then(futureOp()).Commit(t.Context())
-		_, readErr := testclient.DriverOf(worker).Read(t.Context(), "future read", &kvoncev1.Read{})
+		futureRead := &kvoncev1.Read{}
+		addFutureKind(futureRead)
+		_, readErr := testclient.DriverOf(worker).Read(t.Context(), "future read", futureRead)
 		for _, err := range []error{writeErr, readErr} {
 			requireNotApplied(t, ErrInvalid, err)
 			require.Regexp(t, "UNKNOWN_COMMAND.*upgrade all members", err)
@@ -70,11 +78,11 @@ func TestRunWaitsForTheClusterToKnowAnOperation(t *testing.T) {
 }
 
 func (f *inboxFixture) requireNoFailures(c *Consumer) {
-	record, err := f.Inbox().Message(f.t.Context(), nameOf(c), payment.Key)
+	record, err := f.Inbox().Message(f.t.Context(), f.nameOf(c), payment.Key)
 	if err != nil {
 		require.ErrorIs(f.t, err, ErrNotFound)
 	}
-	require.Zero(f.t, record.Failures, nameOf(c))
+	require.Zero(f.t, record.Failures, f.nameOf(c))
 }
 
 func TestEmptyOperationIsTheFaultOfTheMessage(t *testing.T) {

@@ -34,8 +34,8 @@ func TestActionIsRetryForRequestsThatNeverReachTheCluster(t *testing.T) {
 			{"METHOD_NOT_ALLOWED", "PUT", "/c/k", "", "", open},
 			{"KEY_EMPTY", "POST", "/c/", "", "", open},
 			{"INVALID_ARGUMENT", "POST", "//k", "", "", open},
-			{"INVALID_ARGUMENT", "POST", "/c/k?x=1", "", "", open},
-			{"INVALID_ARGUMENT", "POST", "/c/k", `{"fense":1}`, "", open},
+			{"UNKNOWN_COMMAND", "POST", "/c/k?x=1", "", "", open},
+			{"UNKNOWN_COMMAND", "POST", "/c/k", `{"fense":1}`, "", open},
 			{"REQUEST_TOO_LARGE", "POST", "/c/k", strings.Repeat(" ", 1001), "", open},
 		} {
 			r := httptest.NewRequest(c.method, "/v1/inbox/"+call+c.target, strings.NewReader(c.body))

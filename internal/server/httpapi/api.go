@@ -268,7 +268,7 @@ func (r *request) readQuery() *problem.Details {
 	}
 	for name, values := range r.query {
 		if !slices.Contains(r.operation.parameters, name) {
-			return badRequest("unknown query parameter %q; this route accepts %q", name, r.operation.parameters)
+			return unknownName("unknown query parameter %q; this route accepts %q", name, r.operation.parameters)
 		}
 		if len(values) > 1 {
 			return badRequest("query parameter %q appears %d times; specify it once", name, len(values))

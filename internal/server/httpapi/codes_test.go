@@ -34,7 +34,8 @@ func TestOpenAPIListsEveryErrorCode(t *testing.T) {
 }
 
 // The OpenAPI document lists exactly the error statuses that are in the table of error codes. If
-// the description of a status mentions a code, that code must map to that status.
+// the description of a status mentions a code, that code must map to that status, except as in
+// unknownName.
 func TestOpenAPIListsEveryErrorStatus(t *testing.T) {
 	documented := map[int]bool{}
 	for path, item := range apiPaths(loadOpenAPI(t)) {
@@ -47,7 +48,8 @@ func TestOpenAPIListsEveryErrorStatus(t *testing.T) {
 				}
 				documented[status] = true
 				for _, word := range regexp.MustCompile(`[A-Z_]{2,}`).FindAllString(*response.Value.Description, -1) {
-					if row := codes.Of(word); row.Name != "" {
+					isUnknownName := word == "UNKNOWN_COMMAND" && status == http.StatusBadRequest
+					if row := codes.Of(word); row.Name != "" && !isUnknownName {
 						require.Equal(t, row.HTTP, status, "%s %s: %s", method, path, word)
 					}
 				}

@@ -3,12 +3,14 @@ package httpapi
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/kvonce/kvonce/internal/wire/codes"
+	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/internal/wire/problem"
 	"github.com/kvonce/kvonce/transport"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -57,6 +59,24 @@ func reject(code fmt.Stringer, detail string, args ...any) *problem.Details {
 // badRequest rejects a request as INVALID_ARGUMENT.
 func badRequest(detail string, args ...any) *problem.Details {
 	return reject(kvoncev1.Code_INVALID_ARGUMENT, detail, args...)
+}
+
+// unknownName rejects a field, parameter or value that this version does not know. Its status is 400
+// instead of the code's usual 501, because the cause is often a typo, which must not make a proxy
+// retry the request or count it as a failure of the node.
+func unknownName(detail string, args ...any) *problem.Details {
+	p := reject(kvoncev1.Code_UNKNOWN_COMMAND, detail, args...)
+	p.Status = http.StatusBadRequest
+	p.Detail += "; check the spelling, or upgrade the node if the client is newer"
+	return p
+}
+
+// parseProblem rejects a part of the request that could not be parsed.
+func parseProblem(part string, err error) *problem.Details {
+	if _, ok := errors.AsType[*kvjson.UnknownNameError](err); ok {
+		return unknownName("%s: %v", part, err)
+	}
+	return badRequest("%s: %v", part, err)
 }
 
 var outcomes = map[kvoncev1.Outcome]string{

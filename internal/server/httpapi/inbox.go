@@ -57,7 +57,7 @@ func (a *api) inboxCall(w http.ResponseWriter, r *request) *problem.Details {
 	name := strings.Split(r.operation.path, "/")[3]
 	call, err := kvjson.ParseCall(name, r.body)
 	if err != nil {
-		return badRequest("invalid request body: %v", err)
+		return parseProblem("invalid request body", err)
 	}
 	if (name == "process" || name == "begin") && keycheck.Unset(string(r.key)) {
 		return unsetKeyProblem(r.key)
@@ -297,7 +297,7 @@ func invalidCursor(s string) error {
 func parseState(s string) (kvoncev1.MessageRecord_State, error) {
 	state, ok := kvoncev1.MessageRecord_State_value[strings.ToUpper(s)]
 	if !ok || state == 0 {
-		return 0, fmt.Errorf("%q must be in_progress, completed, released, uncertain, stale or dead", s)
+		return 0, unknownValue(s, "in_progress, completed, released, uncertain, stale or dead")
 	}
 	return kvoncev1.MessageRecord_State(state), nil
 }

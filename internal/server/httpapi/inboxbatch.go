@@ -30,7 +30,7 @@ func (a *api) processBatch(w http.ResponseWriter, r *request) *problem.Details {
 func (a *api) readBatch(r *request) (*kvoncev1.ProcessBatch, *problem.Details) {
 	messages, err := kvjson.ParseBatch(r.body)
 	if err != nil {
-		return nil, badRequest("invalid request body: %v", err)
+		return nil, parseProblem("invalid request body", err)
 	}
 	isSequenced := r.namesClient()
 	for _, m := range messages {

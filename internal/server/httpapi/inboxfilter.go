@@ -56,7 +56,7 @@ func parseUnixMs(s string) (uint64, error) {
 func parseReason(s string) (kvoncev1.DeadLetter_Reason, error) {
 	reason := kvoncev1.DeadLetter_Reason_value[strings.ToUpper(s)]
 	if reason == 0 {
-		return 0, fmt.Errorf("%q must be key_conflict, rejected or resolved", s)
+		return 0, unknownValue(s, "key_conflict, rejected or resolved")
 	}
 	return kvoncev1.DeadLetter_Reason(reason), nil
 }

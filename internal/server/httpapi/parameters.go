@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/kvonce/kvonce/internal/wire/kvjson"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -16,7 +17,7 @@ func parameter[T any](r *request, name string, def T, parse func(string) (T, err
 	}
 	v, err := parse(r.query.Get(name))
 	if err != nil && r.invalid == nil {
-		r.invalid = badRequest("parameter %s: %v", name, err)
+		r.invalid = parseProblem("parameter "+name, err)
 	}
 	return v
 }
@@ -45,6 +46,11 @@ func mustBe(s, expected string, err error) error {
 		return nil
 	}
 	return fmt.Errorf("%q must be %s", s, expected)
+}
+
+// unknownValue returns the error for a parameter whose value is not in its enumeration.
+func unknownValue(s, expected string) error {
+	return &kvjson.UnknownNameError{Message: fmt.Sprintf("%q must be %s", s, expected)}
 }
 
 func parseText(s string) ([]byte, error) { return []byte(s), nil }
@@ -77,7 +83,7 @@ func parseConsistency(s string) (kvoncev1.Consistency, error) {
 	case "serializable":
 		return kvoncev1.Consistency_SERIALIZABLE, nil
 	}
-	return 0, fmt.Errorf("%q must be linearizable or serializable", s)
+	return 0, unknownValue(s, "linearizable or serializable")
 }
 
 // newRead returns a read with the consistency and maximum age that the query specifies.

@@ -49,6 +49,7 @@ func TestOpenAPIListsEveryField(t *testing.T) {
 		for _, sample := range samples(b.schema) {
 			sample.(map[string]any)["unknown"] = 1
 			_, known, _ := strings.Cut(b.validationError(t, sample), "valid fields: ")
+			known, _, _ = strings.Cut(known, ";")
 			require.ElementsMatch(t, slices.Collect(maps.Keys(properties(b.schema))), strings.Split(known, ", "), b.target)
 		}
 	}

@@ -116,7 +116,7 @@ func (a *api) refresh(w http.ResponseWriter, r *request) *problem.Details {
 func (a *api) txn(w http.ResponseWriter, r *request) *problem.Details {
 	t, err := kvjson.ParseTxn(r.body)
 	if err != nil {
-		return badRequest("invalid transaction: %v", err)
+		return parseProblem("invalid transaction", err)
 	}
 	out, p := a.write(w, r, t)
 	if p != nil {

@@ -28,7 +28,7 @@ func batchOf(m *kvoncev1.ProcessBatch) (fsm.Command, error) {
 		single := message.Call(m.GetConsumer())
 		call, err := inboxCallInto(x, single)
 		if single.GetKind() == nil {
-			err = invalid("call", "must be exactly one of process, begin and complete")
+			err = kindlessCallError(message)
 		}
 		if err != nil {
 			return fsm.Command{}, fmt.Errorf("messages[%d]: %w", i, err)
@@ -37,6 +37,13 @@ func batchOf(m *kvoncev1.ProcessBatch) (fsm.Command, error) {
 		buffer = batch.Calls[i][len(batch.Calls[i]):]
 	}
 	return batch, nil
+}
+
+func kindlessCallError(m *kvoncev1.BatchMessage) error {
+	if hasUnknownFields(m) {
+		return unknownKind("call")
+	}
+	return invalid("call", "must be exactly one of process, begin and complete")
 }
 
 // onlyCompletes reports whether every message of a batch finishes work that has a grant.

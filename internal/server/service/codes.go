@@ -208,6 +208,10 @@ func responseToError(err error) *kvoncev1.Response {
 		out.Code, out.Outcome = kvoncev1.Code_INVALID_ARGUMENT, kvoncev1.Outcome_REFUSED
 		return out
 	}
+	if _, ok := errors.AsType[*unknownError](err); ok {
+		out.Code, out.Outcome = kvoncev1.Code_UNKNOWN_COMMAND, kvoncev1.Outcome_REFUSED
+		return out
+	}
 	if long, ok := errors.AsType[*keyTooLongError](err); ok {
 		out.Code, out.Outcome, out.Limit = kvoncev1.Code_KEY_TOO_LONG, kvoncev1.Outcome_REFUSED, long.limit
 		return out

@@ -88,7 +88,7 @@ func commandOf(m *kvoncev1.Command) (c fsm.Command, err error) {
 	case *kvoncev1.Command_Inbox:
 		return inboxCallOf(k.Inbox)
 	default:
-		return c, invalid("command", "is missing or of an unknown kind")
+		return c, missingOrUnknownKind("command", m)
 	}
 	c.Kind = c.Op.Kind
 	return c, err
@@ -163,7 +163,7 @@ func changesOf(m *kvoncev1.SetSettings) ([]fsm.Change, error) {
 	for _, s := range m.GetSettings() {
 		setting, ok := fsm.SettingByName(s.GetName())
 		if !ok {
-			return nil, invalid("setting", "%.64q is unknown", s.GetName())
+			return nil, &unknownError{fmt.Sprintf("setting %.64q", s.GetName()), "is unknown"}
 		}
 		changes = append(changes, fsm.Change{Setting: setting, Value: s.GetValue()})
 	}
@@ -221,7 +221,7 @@ func opsOf(field string, ms []*kvoncev1.Op) (ops []fsm.Op, err error) {
 		case *kvoncev1.Op_Range:
 			o = fsm.Op{Kind: fsm.ReadRange, Key: k.Range.GetStart(), End: k.Range.GetEnd(), Limit: k.Range.GetLimit(), KeysOnly: k.Range.GetKeysOnly()}
 		default:
-			err = invalid(fmt.Sprintf("%s[%d]", field, i), "is of an unknown kind")
+			err = missingOrUnknownKind(fmt.Sprintf("%s[%d]", field, i), m)
 		}
 		if err != nil {
 			return nil, err
@@ -256,7 +256,7 @@ func compareOf(m *kvoncev1.Compare) (c fsm.Compare, err error) {
 			c.Number = 1
 		}
 	default:
-		return c, invalid("compare.target", "is missing")
+		return c, missingOrUnknownKind("compare.target", m)
 	}
 	return c, nil
 }
@@ -266,7 +266,7 @@ func relationOf(r kvoncev1.Compare_Relation) (fsm.Relation, error) {
 		return 0, invalid("compare.relation", "is missing")
 	}
 	if r > kvoncev1.Compare_GREATER_OR_EQUAL {
-		return 0, invalid("compare.relation", "is of an unknown kind")
+		return 0, unknownKind("compare.relation")
 	}
 	return fsm.Relation(r), nil // a test checks that the enum values match
 }

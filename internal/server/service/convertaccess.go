@@ -13,6 +13,9 @@ func accessChangesOf(m *kvoncev1.ChangeAccess) (changes []access.Change, err err
 		var c access.Change
 		switch k := x.GetKind().(type) {
 		case *kvoncev1.AccessChange_SetRole:
+			if err := checkGrantEnums(k.SetRole); err != nil {
+				return nil, err
+			}
 			c.Verb, c.Role = access.SetRole, roleOf(k.SetRole)
 		case *kvoncev1.AccessChange_RemoveRole:
 			c.Verb, c.Role.Name = access.RemoveRole, k.RemoveRole
@@ -30,7 +33,7 @@ func accessChangesOf(m *kvoncev1.ChangeAccess) (changes []access.Change, err err
 				c.Verb = access.Enable
 			}
 		default:
-			return nil, invalid("access change", "is missing or of an unknown kind")
+			return nil, missingOrUnknownKind("access change", x)
 		}
 		if err := c.Check(); err != nil {
 			return nil, &invalidError{"invalid access change:", err.Error()}
@@ -41,6 +44,18 @@ func accessChangesOf(m *kvoncev1.ChangeAccess) (changes []access.Change, err err
 		return nil, invalid("the request", "has no access changes")
 	}
 	return changes, nil
+}
+
+func checkGrantEnums(m *kvoncev1.Role) error {
+	for _, g := range m.GetGrants() {
+		if err := checkEnum("grant.right", g.GetRight()); err != nil {
+			return err
+		}
+		if err := checkEnum("grant.space", g.GetSpace()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // roleOf converts a role from its wire form. A test checks that the enum values for permissions and

@@ -48,8 +48,8 @@ func (h *requestHandler) asRetryableDuringStartup(tooLow error) error {
 	return fmt.Errorf("the cluster is about to raise its feature level: %w", replica.ErrNotReady)
 }
 
-// clarifyLevelError returns the leader's response to a forwarded command. A leader that runs an
-// older release rejects an unknown command as invalid. If the real cause is the feature level,
+// clarifyLevelError returns the leader's response to a forwarded command. A leader of version
+// 0.11.0 rejects an unknown command as invalid. If the real cause is the feature level,
 // clarifyLevelError replaces the response with a feature level error.
 func (h *requestHandler) clarifyLevelError(out *kvoncev1.Response, m *kvoncev1.Command) *kvoncev1.Response {
 	if out.GetCode() != kvoncev1.Code_INVALID_ARGUMENT {

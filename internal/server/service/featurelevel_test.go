@@ -23,7 +23,7 @@ func TestCommandOfALaterFeatureLevelIsRejected(t *testing.T) {
 	})
 }
 
-// A leader of an older release rejects a command that it does not know as invalid.
+// A leader of version 0.11.0 rejects a command that it does not know as invalid.
 func TestFollowerReportsFeatureLevelWhenOldLeaderRejectsCommand(t *testing.T) {
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		follower := c.Nodes[0]

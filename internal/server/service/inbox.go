@@ -38,6 +38,9 @@ func inboxCallInto(x *inbox.Call, m *kvoncev1.InboxCall) (c fsm.Command, err err
 		if x.IfVersion = k.IfVersion.GetVersion(); x.IfVersion == "" {
 			return c, invalid("if_version", "is empty")
 		}
+		if k.IfVersion.GetKind() == nil {
+			return c, missingOrUnknownKind("the call in if_version", k.IfVersion)
+		}
 		err = operatorCallOf(x, m.Unconditional())
 	default:
 		err = operatorCallOf(x, m)
@@ -101,6 +104,9 @@ func abandonOf(x *inbox.Call, m *kvoncev1.Abandon) {
 func operatorCallOf(x *inbox.Call, m *kvoncev1.InboxCall) error {
 	switch k := m.GetKind().(type) {
 	case *kvoncev1.InboxCall_Resolve:
+		if err := checkEnum("verdict", k.Resolve.GetVerdict()); err != nil {
+			return err
+		}
 		// A test checks that the enum values match.
 		x.Kind, x.Verdict = inbox.Resolve, inbox.Verdict(k.Resolve.GetVerdict())
 		x.Result, x.Reason = k.Resolve.GetResult(), k.Resolve.GetReason()
@@ -139,7 +145,7 @@ func operatorCallOf(x *inbox.Call, m *kvoncev1.InboxCall) error {
 		x.Kind, x.Fingerprint = inbox.Attach, string(k.Attach.GetFingerprint())
 		x.Payload, x.PayloadBytes = k.Attach.GetPayload(), max(k.Attach.GetPayloadBytes(), uint64(len(k.Attach.GetPayload())))
 	default:
-		return invalid("inbox", "is missing or of an unknown kind")
+		return missingOrUnknownKind("inbox call", m)
 	}
 	return nil
 }
@@ -156,8 +162,8 @@ func inboxResultTo(a *inbox.Response) *kvoncev1.InboxResult {
 
 // addClusterLimits adds the feature level and the payload limit to an inbox result, because the
 // worker's next call must respect them. Workers cannot look up these values, because they may lack
-// permission to read the status or the settings. Without the level, the clients of 0.10.0 would
-// behave as at level 2.
+// permission to read the status or the settings. Without the level, the Go client of 0.11.0 would
+// stop batching leases.
 func (h *requestHandler) addClusterLimits(r *kvoncev1.InboxResult) {
 	if r == nil {
 		return
@@ -195,7 +201,7 @@ func inboxView(view *fsm.State, m *kvoncev1.InboxRead) (out *kvoncev1.InboxView,
 	case *kvoncev1.InboxRead_Stats:
 		out.Stats, out.AllPaused = statsTo(box.Stats()), box.AllPaused()
 	default:
-		return nil, false, invalid("inbox", "is missing or of an unknown kind")
+		return nil, false, missingOrUnknownKind("inbox read", m)
 	}
 	addStops(view, consumer, out)
 	addWallTimes(view, out)

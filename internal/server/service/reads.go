@@ -16,11 +16,9 @@ import (
 var errTooOld = errors.New("this node's state is older than the requested maximum age, " +
 	"or its age is unknown; use a linearizable read, which also refreshes the age")
 
-var errUnknownRead = invalid("read", "is missing or of an unknown kind")
-
 func (h *requestHandler) read(creds access.Credentials, m *kvoncev1.Read, reply replyFunc) error {
 	if m.GetKind() == nil { // Authorizing it first would tell a newer client that it lacks a permission.
-		return errUnknownRead
+		return missingOrUnknownKind("read", m)
 	}
 	if m.GetConsistency() == kvoncev1.Consistency_SERIALIZABLE {
 		h.replica.AfterCatchUp(func(err error) {
@@ -137,7 +135,7 @@ func readResponse(view *fsm.State, m *kvoncev1.Read) *kvoncev1.Response {
 			return responseToError(err)
 		}
 	default:
-		return responseToError(errUnknownRead)
+		return responseToError(missingOrUnknownKind("read", m))
 	}
 	return responseToRead(view, result)
 }

@@ -112,5 +112,5 @@ func (h *requestHandler) dispatch(caller transport.Caller, r *kvoncev1.Request, 
 	case *kvoncev1.Request_Read:
 		return h.read(caller.Credentials, kind.Read, reply)
 	}
-	return invalid("request", "is missing or of an unknown kind")
+	return missingOrUnknownKind("request", r)
 }

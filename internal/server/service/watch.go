@@ -146,7 +146,7 @@ func validateWatch(r *kvoncev1.WatchRequest, view *fsm.State) error {
 	limit := view.Settings()[fsm.MaxKeyBytes]
 	switch longest := max(len(r.GetStart()), len(r.GetEnd())-1); {
 	case !known:
-		return invalid("mode", "is of an unknown kind")
+		return unknownKind("mode")
 	case uint64(longest) > limit:
 		return &keyTooLongError{"the watched key or range", longest, limit}
 	case len(r.GetEnd()) > 0 && string(r.GetEnd()) <= string(r.GetStart()):

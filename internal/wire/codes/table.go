@@ -51,7 +51,7 @@ var Table = []Group{
 			{"KEY_EMPTY", "the key is empty", 400, 2, "ErrKeyEmpty", "", ""},
 			{"RETENTION_TOO_SHORT", "the retention does not exceed the redelivery horizon, or is shorter than that of an imported file", 400, 2, "ErrInvalid", "", ""},
 			{"SPAN_TOO_SHORT", "the downstream idempotency window is too short for the lease and clock skew", 400, 2, "ErrInvalid", "", ""},
-			{"UNKNOWN_COMMAND", "the command needs a higher feature level; start or upgrade all members", 501, 2, "ErrInvalid", "", ""},
+			{"UNKNOWN_COMMAND", "the command needs a higher feature level, so start or upgrade all members; or the node does not know an operation, field, parameter or value (HTTP 400), so check its spelling or upgrade the node", 501, 2, "ErrInvalid", "", ""},
 			{"IDEMPOTENCY_KEY_REQUIRED", "the Idempotency-Key header is missing", 400, 0, "", "", ""},
 			{"IDEMPOTENCY_KEY_REUSED", "the Idempotency-Key was used for a different request", 422, 0, "", "", "ConflictError"},
 			{"NO_SUCH_PATH", "no route matches the path", 404, 0, "", "", ""},

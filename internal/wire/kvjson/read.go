@@ -2,8 +2,10 @@ package kvjson
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -39,15 +41,29 @@ func read[T any](b []byte, parse func(value) T) (T, error) {
 	return x, firstErr
 }
 
+// UnknownNameError reports a field, or a value of an enumeration, that this version does not know.
+// The name is misspelled, or comes from a later version.
+type UnknownNameError struct{ Message string }
+
+// Error implements error.
+func (e *UnknownNameError) Error() string { return e.Message }
+
 func (v value) fail(format string, args ...any) {
-	if *v.firstErr != nil {
-		return
+	if *v.firstErr == nil {
+		*v.firstErr = errors.New(v.message(format, args...))
 	}
-	subject := v.path
-	if subject == "" {
-		subject = "input"
+}
+
+// failUnknown is like fail, but records an UnknownNameError.
+func (v value) failUnknown(format string, args ...any) {
+	if *v.firstErr == nil {
+		*v.firstErr = &UnknownNameError{v.message(format, args...)}
 	}
-	*v.firstErr = fmt.Errorf("%s %s", subject, fmt.Sprintf(format, args...))
+}
+
+// message completes a sentence about the value.
+func (v value) message(format string, args ...any) string {
+	return cmp.Or(v.path, "input") + " " + fmt.Sprintf(format, args...)
 }
 
 // mustBe records an error for a value that is not of the expected type.
@@ -129,7 +145,7 @@ func enum[T any](values map[string]T) func(value) T {
 	return func(v value) T {
 		result, ok := values[text(v)]
 		if !ok {
-			v.fail("must be one of %s", strings.Join(slices.Sorted(maps.Keys(values)), ", "))
+			v.failUnknown("must be one of %s", strings.Join(slices.Sorted(maps.Keys(values)), ", "))
 		}
 		return result
 	}
@@ -206,7 +222,7 @@ func (f *fields) close() {
 		}
 	}
 	if len(unknown) > 0 {
-		f.fail("has an unknown field %.64q; valid fields: %s", slices.Min(unknown), strings.Join(f.known, ", "))
+		f.failUnknown("has an unknown field %.64q; valid fields: %s", slices.Min(unknown), strings.Join(f.known, ", "))
 	}
 	if f.missing != "" {
 		f.fail("must have %s", f.missing)

@@ -25,15 +25,14 @@ const UNTRUSTED_CA = /^UNABLE_TO_(VERIFY_LEAF|GET_ISSUER)|SELF_SIGNED/;
 /** What a node, or a proxy written in Go, responds to plain HTTP on a TLS port. */
 const TLS_REQUIRED = /This port requires HTTPS|HTTP request to an HTTPS server/;
 
-/** How a node, or the older leader of a newer one, rejects an operation that a later version added. */
-const UNKNOWN_OPERATION = /has an unknown field|unknown query parameter|is of an unknown kind/;
-const UNKNOWN_RELATION = /\.op must be one of !=, <, =, >$|\.relation is \d+, must be/;
+/** A node of version 0.11.0 reports what it does not know as INVALID_ARGUMENT, with one of these texts. */
+const UNKNOWN_COMMAND_OF_0_11_0 =
+  /has an unknown field ".*"; valid fields: |^unknown query parameter "| of an unknown kind$/;
 const TOO_OLD = "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level";
 
 function withRemedy(problem: JsonObject): JsonObject {
   const detail = String(problem.detail);
-  const tooOld = UNKNOWN_OPERATION.test(detail) || UNKNOWN_RELATION.test(detail);
-  if (problem.code !== "INVALID_ARGUMENT" || !tooOld) return problem;
+  if (problem.code !== "INVALID_ARGUMENT" || !UNKNOWN_COMMAND_OF_0_11_0.test(detail)) return problem;
   return { ...problem, code: "UNKNOWN_COMMAND", detail: `${TOO_OLD} (${detail})` };
 }
 

@@ -29,10 +29,9 @@ _CLASSES_BY_STATUS: dict[int, type[KvonceError]] = {
     403: errors.AuthError,
     503: errors.UnavailableError,
 }
-# How a node, or the older leader of a newer one, rejects an operation that a later version added.
-_UNKNOWN_OPERATION = re.compile(
-    "has an unknown field|unknown query parameter|is of an unknown kind"
-    r"|\.op must be one of !=, <, =, >$|\.relation is \d+, must be"
+# A node of version 0.11.0 reports what it does not know as INVALID_ARGUMENT, with one of these texts.
+_UNKNOWN_COMMAND_OF_0_11_0 = re.compile(
+    r'has an unknown field ".*"; valid fields: |^unknown query parameter "| of an unknown kind$'
 )
 _TOO_OLD = "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level"
 
@@ -48,7 +47,7 @@ def read_problem(fields: Json, status: int) -> KvonceError:
     action: Action = fields["action"] if fields.get("action") in get_args(Action) else "retry"
     delay = fields.get("retry_after_ms")
     detail = str(fields.get("detail") or code)
-    if code == "INVALID_ARGUMENT" and _UNKNOWN_OPERATION.search(detail):
+    if code == "INVALID_ARGUMENT" and _UNKNOWN_COMMAND_OF_0_11_0.search(detail):
         code, detail = "UNKNOWN_COMMAND", f"{_TOO_OLD} ({detail})"
     default = errors.OutcomeUnknownError if outcome == "unknown" else _CLASSES_BY_STATUS.get(status)
     error = (_CLASSES.get(code) or default or KvonceError)(

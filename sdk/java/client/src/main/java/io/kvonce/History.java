@@ -21,10 +21,9 @@ final class History<T> {
     private static final Pattern TLS_REQUIRED =
             Pattern.compile("This port requires HTTPS|HTTP request to an HTTPS server");
     private static final Pattern TLS_REJECTED = Pattern.compile("certificate|unknown_ca|protocol_version|plaintext");
-    /** How a node, or the older leader of a newer one, rejects an operation that a later version added. */
-    private static final Pattern UNKNOWN_OPERATION = Pattern.compile(
-            "has an unknown field|unknown query parameter|is of an unknown kind"
-                    + "|\\.op must be one of !=, <, =, >$|\\.relation is \\d+, must be");
+    /** A node of version 0.11.0 reports what it does not know as INVALID_ARGUMENT, with one of these texts. */
+    private static final Pattern UNKNOWN_COMMAND_OF_0_11_0 = Pattern.compile(
+            "has an unknown field \".*\"; valid fields: |^unknown query parameter \"| of an unknown kind$");
     private static final String TOO_OLD =
             "a node is too old for this operation; upgrade all nodes, and remove any limit on the feature level";
 
@@ -171,7 +170,7 @@ final class History<T> {
     static KvonceException readProblem(Json json) {
         String code = json.string("code");
         String detail = Objects.toString(json.get("detail"), code);
-        if (code.equals("INVALID_ARGUMENT") && UNKNOWN_OPERATION.matcher(detail).find()) {
+        if (code.equals("INVALID_ARGUMENT") && UNKNOWN_COMMAND_OF_0_11_0.matcher(detail).find()) {
             code = "UNKNOWN_COMMAND";
             detail = TOO_OLD + " (" + detail + ")";
         }

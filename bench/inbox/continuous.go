@@ -1,4 +1,4 @@
-package main
+package inbox
 
 import (
 	"bytes"
@@ -15,7 +15,9 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/kvonce/kvonce/bench/internal/cluster"
 	"github.com/kvonce/kvonce/bench/internal/harness"
+	"github.com/kvonce/kvonce/bench/internal/program"
 	"github.com/kvonce/kvonce/jepsen/bucket"
 )
 
@@ -23,9 +25,8 @@ import (
 // counts this process's peak memory into that of a child, and the later parts keep their stores in
 // memory.
 func (b *benchmark) measureBackup(ctx context.Context) error {
-	b.report.hasTargets = true
-	if b.needsRecords() {
-		if err := b.measureLoadedBackup(ctx); err != nil {
+	if b.selected("volume", "replay") {
+		if err := b.withLoadedCluster(ctx, b.measureLoadedBackup); err != nil {
 			return err
 		}
 	}
@@ -51,22 +52,25 @@ type backupStore struct {
 
 // startShipping starts an empty cluster that ships to a bucket, and waits for the first base. The
 // caller must close the cluster.
-func (b *benchmark) startShipping(ctx context.Context, to *bucket.Bucket) (*cluster, backupStore, error) {
+func (b *benchmark) startShipping(ctx context.Context, to *bucket.Bucket, slot int) (*cluster.Cluster, backupStore, error) {
 	s := backupStore{b, to.Location(), to.Env()}
-	c, err := b.startEmptyWith(ctx, b.kvnode, s.env, "--backup-to="+s.location)
+	config := b.clusterConfig().InSlot(slot)
+	config.Env = append(config.Env, s.env...)
+	config.Flags = []string{"--backup-to=" + s.location}
+	c, err := cluster.Start(ctx, config)
 	if err != nil {
 		return nil, s, err
 	}
 	if _, err := s.awaitIndex(ctx, c, 1); err != nil {
-		return nil, s, errors.Join(fmt.Errorf("%w%s", err, c.logTails()), c.close())
+		return nil, s, errors.Join(c.WithLogs(err), c.Close())
 	}
 	return c, s, nil
 }
 
-// run runs a kvnode command, and copies its standard error to progress.
-func (s backupStore) run(ctx context.Context, progress io.Writer, args ...string) ([]byte, *os.ProcessState, error) {
+// kvnode runs a kvnode command, and copies its standard error to progress.
+func (s backupStore) kvnode(ctx context.Context, progress io.Writer, args ...string) ([]byte, *os.ProcessState, error) {
 	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, s.kvnode, args...)
+	cmd := exec.CommandContext(ctx, program.Kvnode.Path(s.Bin), args...)
 	cmd.Env, cmd.Stderr = append([]string{}, s.env...), io.MultiWriter(&stderr, progress)
 	out, err := cmd.Output()
 	if err != nil {
@@ -94,11 +98,11 @@ func (l backupListing) logBytes() float64 {
 }
 
 // awaitIndex waits until the store can restore a log entry.
-func (s backupStore) awaitIndex(ctx context.Context, c *cluster, index uint64) (l backupListing, err error) {
+func (s backupStore) awaitIndex(ctx context.Context, c *cluster.Cluster, index uint64) (l backupListing, err error) {
 	const interval = 200 * time.Millisecond // each attempt starts a process
-	err = c.poll(ctx, func(ctx context.Context) error {
+	err = c.Poll(ctx, func(ctx context.Context) error {
 		var listed struct{ Clusters []backupListing }
-		out, _, err := s.run(ctx, io.Discard, "backup", "list", s.location, "--output=json")
+		out, _, err := s.kvnode(ctx, io.Discard, "backup", "list", s.location, "--output=json")
 		if err == nil {
 			err = json.Unmarshal(out, &listed)
 		}
@@ -124,10 +128,10 @@ var restoredIndex = regexp.MustCompile(`(?m)^index +(\d+)$`)
 // restore restores a node into a temporary directory, under a name that keeps it from looking for
 // the old nodes. It never starts that node.
 func (s backupStore) restore(ctx context.Context, flags ...string) (p restoredPoint, err error) {
-	dir := filepath.Join(s.workDir, "restored")
+	dir := filepath.Join(s.Dir, "restored")
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	start := time.Now()
-	out, state, err := s.run(ctx, log.Writer(), append([]string{"restore", s.location, "--id=n1", "--data-dir=" + dir,
+	out, state, err := s.kvnode(ctx, log.Writer(), append([]string{"restore", s.location, "--id=n1", "--data-dir=" + dir,
 		"--initial-cluster=n1=127.0.0.1:1", "--cluster-name=restored"}, flags...)...)
 	if err != nil {
 		return p, err

@@ -1,7 +1,6 @@
-package main
+package inbox
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -24,8 +23,6 @@ type dataset struct {
 	// interval is the time between two messages in milliseconds. It is at least 1, so that ordering
 	// by number is also ordering by time and key, as a backup requires.
 	interval uint64
-	// level is the feature level of the backup. The default is the highest.
-	level uint64
 }
 
 func newDataset(records int64) dataset {
@@ -58,7 +55,7 @@ func (d dataset) emptyState() (*fsm.State, error) {
 	settings[fsm.InboxRecords] = min(max(2*uint64(d.records), 20_000_000), fsm.InboxRecords.MaxAt(1))
 	settings[fsm.InboxBytes] = fsm.InboxBytes.MaxAt(1)
 	genesis := fsm.Genesis{ClusterName: "kvonce", ClusterID: fsm.ID{1}, Settings: settings}
-	declarations := fsm.Entry{NewLevel: cmp.Or(d.level, fsm.FeatureLevel)}
+	declarations := fsm.Entry{NewLevel: fsm.FeatureLevel}
 	for i := range consumers {
 		call := inbox.Call{Kind: inbox.SetConsumer, Declared: true}
 		call.Name, call.Periods.Retention = consumerName(i), uint64(idleRetention.Milliseconds())

@@ -1,17 +1,18 @@
-package main
+package inbox
 
 import (
 	"context"
 	"log"
 
-	"github.com/kvonce/kvonce/internal/cli/localcluster"
+	"github.com/kvonce/kvonce/bench/internal/harness"
+	"github.com/kvonce/kvonce/bench/internal/table"
 )
 
 // measureFootprint reports memory and disk use directly after a full load, when caches are warm and
 // the heap has not shrunk yet.
 func (b *benchmark) measureFootprint(ctx context.Context, c *loadedCluster) error {
 	log.Printf("footprint: processing messages for %v", b.duration)
-	done, err := c.processNew(ctx, load{duration: b.duration})
+	done, err := c.processNew(ctx, harness.Load{Duration: b.duration})
 	if err != nil {
 		return err
 	}
@@ -19,11 +20,11 @@ func (b *benchmark) measureFootprint(ctx context.Context, c *loadedCluster) erro
 	if err != nil {
 		return err
 	}
-	b.report.add("Load before the footprint (messages/s)", single(done.Rate()))
-	b.report.add("Records stored", single(float64(stored)))
+	b.report.add("Load before the footprint (messages/s)", table.Series{done.Rate()})
+	b.report.add("Records stored", table.Series{float64(stored)})
 	for _, row := range []struct {
 		name    string
-		measure func(*localcluster.Node) (float64, error)
+		measure gauge
 		unit    float64
 	}{
 		{"Node RSS, current (MB)", currentRSS, megabyte},
@@ -31,11 +32,11 @@ func (b *benchmark) measureFootprint(ctx context.Context, c *loadedCluster) erro
 		{"Disk, data directory (bytes/record)", dataDirBytes, float64(stored)},
 		{"Disk, archive (bytes/record)", archiveBytes, float64(stored)},
 	} {
-		values, err := c.perNode(row.measure)
+		values, err := perNode(c.Cluster, row.measure)
 		if err != nil {
 			return err
 		}
-		b.report.add(row.name, values.per(row.unit))
+		b.report.add(row.name, values.Per(row.unit))
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package main
+package inbox
 
 import (
 	"context"
@@ -7,11 +7,12 @@ import (
 	"log"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
+	"github.com/kvonce/kvonce/bench/internal/cluster"
 	"github.com/kvonce/kvonce/bench/internal/harness"
+	"github.com/kvonce/kvonce/bench/internal/table"
 	"github.com/kvonce/kvonce/jepsen/bucket"
 )
 
@@ -20,6 +21,8 @@ const (
 	steadySpread       = time.Second
 	leaderChangeSpread = 2 * time.Second
 )
+
+const termCheckInterval = 50 * time.Millisecond
 
 // measureLoss destroys all nodes under full load, and restores the latest point. The loss is the
 // age of the oldest acknowledged write that this point lacks.
@@ -32,7 +35,7 @@ func (b *benchmark) measureLoss(ctx context.Context) error {
 		{"under full load", false, steadySpread, 2 * time.Second},
 		{"just after the leader was killed", true, leaderChangeSpread, 5 * time.Second},
 	} {
-		var lost series
+		var lost table.Series
 		for round := range b.rounds {
 			log.Printf("loss %s: round %d of %d", kind.name, round+1, b.rounds)
 			d, err := b.lossRound(ctx, kind.changeLeader, kind.spread*time.Duration(round)/time.Duration(b.rounds))
@@ -51,27 +54,27 @@ func (b *benchmark) measureLoss(ctx context.Context) error {
 func (b *benchmark) lossRound(ctx context.Context, changeLeader bool, delay time.Duration) (lost time.Duration, err error) {
 	store := bucket.Start()
 	defer store.Close()
-	c, s, err := b.startShipping(ctx, store)
+	c, s, err := b.startShipping(ctx, store, 0)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, c.close()) }()
+	defer func() { err = errors.Join(err, c.Close()) }()
 	acks := &acknowledgements{first: map[uint64]time.Time{}}
 	loading, stop := context.WithCancelCause(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		_, err := load{duration: b.timeout}.run(loading, func(ctx context.Context, i int64) error {
+		_, err := send(loading, harness.Load{Duration: b.timeout}, func(ctx context.Context, i int64) error {
 			return acks.send(ctx, c, message(i))
 		})
 		stop(err)
 	})
-	err = harness.Sleep(loading, b.warmUp().duration)
+	err = harness.Sleep(loading, b.warmUp().Duration)
 	if err == nil && changeLeader {
-		err = c.killLeader(loading, acks)
+		err = killLeader(loading, c, acks)
 	}
 	err = errors.Join(err, harness.Sleep(loading, delay))
 	destroyed := time.Now()
-	err = errors.Join(err, c.killAll(ctx))
+	err = errors.Join(err, stopNodes(c, syscall.SIGKILL))
 	stop(nil)
 	wg.Wait()
 	if err != nil {
@@ -82,26 +85,18 @@ func (b *benchmark) lossRound(ctx context.Context, changeLeader bool, delay time
 }
 
 // killLeader returns once a new leader has acknowledged a write.
-func (c *cluster) killLeader(ctx context.Context, acks *acknowledgements) error {
+func killLeader(ctx context.Context, c *cluster.Cluster, acks *acknowledgements) error {
 	leader, status, err := c.Leader(ctx)
 	if err != nil {
 		return err
 	}
-	if _, err := leader.Kill(ctx); err != nil {
+	if err := c.Nodes[leader].Kill(); err != nil {
 		return err
 	}
-	for err == nil && acks.lastTerm() <= status.GetTerm() {
-		err = harness.Sleep(ctx, pollInterval)
+	for err == nil && acks.lastTerm() <= status.Term {
+		err = harness.Sleep(ctx, termCheckInterval)
 	}
 	return err
-}
-
-func (c *cluster) killAll(ctx context.Context) error {
-	var group errgroup.Group
-	for _, n := range c.Nodes() {
-		group.Go(func() error { _, err := n.Kill(ctx); return err })
-	}
-	return group.Wait()
 }
 
 // acknowledgements records when each log entry was first acknowledged.
@@ -111,8 +106,8 @@ type acknowledgements struct {
 	term  uint64
 }
 
-func (a *acknowledgements) send(ctx context.Context, c *cluster, m message) error {
-	receipt, err := m.process(ctx, c.client)
+func (a *acknowledgements) send(ctx context.Context, c *cluster.Cluster, m message) error {
+	receipt, err := m.process(ctx, c.KvonceClient())
 	if err != nil {
 		return err
 	}

@@ -1,9 +1,14 @@
-package main
+package inbox
 
 import (
 	"context"
+	"fmt"
 	"log"
 	"time"
+
+	"github.com/kvonce/kvonce/bench/internal/cluster"
+	"github.com/kvonce/kvonce/bench/internal/harness"
+	"github.com/kvonce/kvonce/bench/internal/table"
 )
 
 // maxRestartLoad limits the load before a restart. It is long enough to leave a typical number of
@@ -11,10 +16,10 @@ import (
 const maxRestartLoad = 5 * time.Second
 
 func (b *benchmark) measureRestart(ctx context.Context, c *loadedCluster) error {
-	var cpu, elapsed series
+	var cpu, elapsed table.Series
 	for round := range b.rounds {
 		log.Printf("restart: round %d of %d", round+1, b.rounds)
-		if _, err := c.processNew(ctx, load{duration: min(b.duration, maxRestartLoad)}); err != nil {
+		if _, err := c.processNew(ctx, harness.Load{Duration: min(b.duration, maxRestartLoad)}); err != nil {
 			return err
 		}
 		used, took, err := c.killAndRestart(ctx)
@@ -30,18 +35,41 @@ func (b *benchmark) measureRestart(ctx context.Context, c *loadedCluster) error 
 
 // killAndRestart returns the CPU-seconds and the time that a killed node needs to catch up.
 func (c *loadedCluster) killAndRestart(ctx context.Context) (cpu float64, elapsed time.Duration, err error) {
-	n, err := c.follower(ctx)
+	node, err := c.Follower(ctx)
 	if err != nil {
 		return 0, 0, err
 	}
-	if _, err := n.Kill(ctx); err != nil {
+	if err := c.Nodes[node].Kill(); err != nil {
 		return 0, 0, err
 	}
-	if elapsed, err = c.startAndCatchUp(ctx, n); err != nil {
+	start := time.Now()
+	if err := c.StartNode(node); err != nil {
 		return 0, 0, err
 	}
-	if cpu, err = cpuSeconds(n); err != nil {
+	if err := c.awaitCaughtUp(ctx, node); err != nil {
 		return 0, 0, err
 	}
-	return cpu, elapsed, c.verify(ctx, n)
+	elapsed = time.Since(start)
+	if cpu, err = cpuSeconds(c.Cluster, node); err != nil {
+		return 0, 0, err
+	}
+	return cpu, elapsed, c.verify(ctx, node)
+}
+
+// awaitCaughtUp waits until a node is ready, and has applied what the leader had applied.
+func (c *loadedCluster) awaitCaughtUp(ctx context.Context, node int) error {
+	_, leader, err := c.Leader(ctx)
+	if err != nil {
+		return err
+	}
+	return c.Poll(ctx, func(ctx context.Context) error {
+		status, err := c.Status(ctx, node)
+		if err != nil {
+			return err
+		}
+		if !status.Ready || status.AppliedIndex < leader.AppliedIndex {
+			return fmt.Errorf("node %s is at entry %d of %d", cluster.NodeID(node), status.AppliedIndex, leader.AppliedIndex)
+		}
+		return nil
+	})
 }

@@ -1,4 +1,4 @@
-package main
+package inbox
 
 import (
 	"bytes"
@@ -8,18 +8,18 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"strings"
 	"syscall"
 	"time"
 
-	"github.com/kvonce/kvonce/internal/cli/localcluster"
+	"github.com/kvonce/kvonce/bench/internal/cluster"
+	"github.com/kvonce/kvonce/bench/internal/table"
 )
 
 // restoreCost holds the time and resources that a restore used. Each series has one value per node.
 type restoreCost struct {
 	elapsed             time.Duration
-	cpuSeconds, peakRSS series
-	archiveBytes        series
+	cpuSeconds, peakRSS table.Series
+	archiveBytes        table.Series
 }
 
 // restoreProcess is a running "kvnode restore -".
@@ -29,10 +29,10 @@ type restoreProcess struct {
 	output bytes.Buffer
 }
 
-// restore creates the data directories of all nodes from one generated stream.
-func (c *cluster) restore(ctx context.Context, d dataset) (cost restoreCost, err error) {
+// restoreNodes creates the data directories of all nodes from one generated stream.
+func restoreNodes(ctx context.Context, c cluster.Config, d dataset) (cost restoreCost, err error) {
 	start := time.Now()
-	processes, err := c.startRestores(ctx)
+	processes, err := startRestores(ctx, c)
 	if err == nil {
 		var inputs []io.Writer
 		for _, p := range processes {
@@ -50,16 +50,22 @@ func (c *cluster) restore(ctx context.Context, d dataset) (cost restoreCost, err
 		return cost, err
 	}
 	cost.elapsed = time.Since(start)
-	cost.archiveBytes, err = c.perNode(archiveBytes)
-	return cost, err
+	for node := range c.Size {
+		size, err := archiveUsage(c.DataDir(node))
+		if err != nil {
+			return cost, err
+		}
+		cost.archiveBytes = append(cost.archiveBytes, size)
+	}
+	return cost, nil
 }
 
 // startRestores starts a restore process for each node. Even on error, it returns the processes
 // that it has started.
-func (c *cluster) startRestores(ctx context.Context) (started []*restoreProcess, err error) {
-	for _, n := range c.Nodes() {
-		p := &restoreProcess{cmd: exec.CommandContext(ctx, c.binary, "restore", "-", "--pause-consumers=false",
-			"--id="+n.ID(), "--data-dir="+n.DataDir(), "--initial-cluster="+memberList(c.Nodes()))}
+func startRestores(ctx context.Context, c cluster.Config) (started []*restoreProcess, err error) {
+	for node := range c.Size {
+		p := &restoreProcess{cmd: exec.CommandContext(ctx, c.Binary(), "restore", "-", "--pause-consumers=false",
+			"--id="+cluster.NodeID(node), "--data-dir="+c.DataDir(node), "--initial-cluster="+c.Members(""))}
 		p.cmd.Env = []string{} // Clear the environment, so that no KVNODE_ variable overrides a default setting.
 		p.cmd.Stdout, p.cmd.Stderr = &p.output, &p.output
 		if p.input, err = p.cmd.StdinPipe(); err != nil {
@@ -71,14 +77,6 @@ func (c *cluster) startRestores(ctx context.Context) (started []*restoreProcess,
 		started = append(started, p)
 	}
 	return started, nil
-}
-
-func memberList(nodes []*localcluster.Node) string {
-	var members []string
-	for _, n := range nodes {
-		members = append(members, n.ID()+"="+n.RaftAddress())
-	}
-	return strings.Join(members, ",")
 }
 
 // wait waits for the process to exit and adds its resource usage to cost.
@@ -98,8 +96,8 @@ func peakRSSOf(exited *os.ProcessState) float64 {
 
 func (b *benchmark) reportRestore(cost restoreCost) {
 	b.report.add(fmt.Sprintf("Restore of %d records, %d at once, with generation (s)", b.records, b.nodes),
-		single(cost.elapsed.Seconds()))
+		table.Series{cost.elapsed.Seconds()})
 	b.report.add("Restore, CPU per node (CPU-seconds)", cost.cpuSeconds)
-	b.report.add("Restore, peak RSS (MB)", cost.peakRSS.per(megabyte))
-	b.report.add("Disk after restore, archive (bytes/record)", cost.archiveBytes.per(float64(b.records)))
+	b.report.add("Restore, peak RSS (MB)", cost.peakRSS.Per(megabyte))
+	b.report.add("Disk after restore, archive (bytes/record)", cost.archiveBytes.Per(float64(b.records)))
 }

@@ -1,61 +1,50 @@
-package main
+package inbox
 
 import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 
-	"github.com/kvonce/kvonce/internal/cli/localcluster"
+	"github.com/kvonce/kvonce/bench/internal/cluster"
+	"github.com/kvonce/kvonce/bench/internal/table"
 )
 
 const megabyte = 1e6
 
-func readProc(n *localcluster.Node, file string) (string, error) {
-	b, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(n.State().PID), file))
-	return string(b), err
-}
+// gauge reads one quantity of a node.
+type gauge func(c *cluster.Cluster, node int) (float64, error)
 
-// cpuSeconds returns the user and system time of the node's current process.
-func cpuSeconds(n *localcluster.Node) (float64, error) {
-	const (
-		ticksPerSecond = 100 // USER_HZ
-		userTimeField  = 11  // counted from the field after the command name; system time follows
-	)
-	stat, err := readProc(n, "stat")
-	if err != nil {
-		return 0, err
+func perNode(c *cluster.Cluster, read gauge) (values table.Series, err error) {
+	for node := range c.Nodes {
+		v, err := read(c, node)
+		if err != nil {
+			return nil, fmt.Errorf("node %s: %w", cluster.NodeID(node), err)
+		}
+		values = append(values, v)
 	}
-	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
-	var user, system float64
-	_, err = fmt.Sscan(strings.Join(fields[userTimeField:], " "), &user, &system)
-	return (user + system) / ticksPerSecond, err
+	return values, nil
 }
 
-func currentRSS(n *localcluster.Node) (float64, error) { return memoryField(n, "VmRSS:") }
-
-func peakRSS(n *localcluster.Node) (float64, error) { return memoryField(n, "VmHWM:") }
-
-func memoryField(n *localcluster.Node, name string) (float64, error) {
-	status, err := readProc(n, "status")
-	if err != nil {
-		return 0, err
-	}
-	_, value, _ := strings.Cut(status, name)
-	var kib float64
-	_, err = fmt.Sscan(value, &kib)
-	return kib * 1024, err
+func cpuSeconds(c *cluster.Cluster, node int) (float64, error) {
+	used, err := c.Nodes[node].CPUTime()
+	return used.Seconds(), err
 }
 
-func dataDirBytes(n *localcluster.Node) (float64, error) { return diskUsage(n.DataDir()) }
+func currentRSS(c *cluster.Cluster, node int) (float64, error) { return c.Nodes[node].Resident(), nil }
 
-// archiveBytes returns the space of all generations. A running node can drop one at any time.
-func archiveBytes(n *localcluster.Node) (total float64, err error) {
-	paths, err := filepath.Glob(filepath.Join(n.DataDir(), "raft", "archive*"))
+func peakRSS(c *cluster.Cluster, node int) (float64, error) { return c.Nodes[node].PeakResident(), nil }
+
+func dataDirBytes(c *cluster.Cluster, node int) (float64, error) { return diskUsage(c.DataDir(node)) }
+
+func archiveBytes(c *cluster.Cluster, node int) (float64, error) {
+	return archiveUsage(c.DataDir(node))
+}
+
+// archiveUsage returns the space of all generations. A running node can drop one at any time.
+func archiveUsage(dataDir string) (total float64, err error) {
+	paths, err := filepath.Glob(filepath.Join(dataDir, "raft", "archive*"))
 	for _, path := range paths {
 		size, err := diskUsage(path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -87,10 +76,10 @@ func diskUsage(dir string) (total float64, err error) {
 func requireFreeSpace(dir string, needed int64) error {
 	var stat syscall.Statfs_t
 	if err := syscall.Statfs(dir, &stat); err != nil {
-		return fmt.Errorf("--dir %s: %w", dir, err)
+		return fmt.Errorf("-dir %s: %w", dir, err)
 	}
 	if free := float64(stat.Bavail) * float64(stat.Bsize); free < float64(needed) {
-		return fmt.Errorf("%s has %.1f GB free, but the run may need %.1f GB; lower --records or use another --dir",
+		return fmt.Errorf("%s has %.1f GB free, but the run may need %.1f GB; lower -records or use another -dir",
 			dir, free/1e9, float64(needed)/1e9)
 	}
 	return nil

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/kvonce/kvonce/bench/internal/breadth"
+	"github.com/kvonce/kvonce/bench/breadth/protocol"
 )
 
 // Only some interfaces have these calls. A job for another one makes the driver panic.
@@ -37,7 +37,7 @@ type nextValue func() ([]byte, error)
 
 // caller makes the calls of one job, and checks their results.
 type caller struct {
-	breadth.Job
+	protocol.Job
 	store   store
 	open    opener
 	value   []byte
@@ -45,18 +45,18 @@ type caller struct {
 	events  nextValue
 }
 
-func newCaller(ctx context.Context, job breadth.Job, s store, open opener) (c *caller, err error) {
+func newCaller(ctx context.Context, job protocol.Job, s store, open opener) (c *caller, err error) {
 	c = &caller{Job: job, store: s, open: open}
 	if c.value, err = os.ReadFile(job.ValueFile); err != nil {
 		return nil, err
 	}
 	switch job.Call {
-	case breadth.Txn:
+	case protocol.Txn:
 		c.txnKeys = []string{job.Key}
 		for i := 1; i < job.Count; i++ {
 			c.txnKeys = append(c.txnKeys, job.Key+strconv.Itoa(i))
 		}
-	case breadth.Event:
+	case protocol.Event:
 		c.events, err = s.(watcher).watch(ctx, job.Key)
 	}
 	return c, err
@@ -65,9 +65,9 @@ func newCaller(ctx context.Context, job breadth.Job, s store, open opener) (c *c
 // call makes one call, and returns its latency.
 func (c *caller) call(ctx context.Context) (time.Duration, error) {
 	switch c.Call {
-	case breadth.GetAfterPut:
+	case protocol.GetAfterPut:
 		return c.readAfterPut(ctx, func() ([]byte, error) { return c.store.get(ctx, c.Key) })
-	case breadth.Event:
+	case protocol.Event:
 		return c.readAfterPut(ctx, c.events)
 	}
 	start := time.Now()
@@ -77,25 +77,25 @@ func (c *caller) call(ctx context.Context) (time.Duration, error) {
 
 func (c *caller) callTimedAsAWhole(ctx context.Context) error {
 	switch c.Call {
-	case breadth.Put:
+	case protocol.Put:
 		return c.store.put(ctx, c.Key, c.value)
-	case breadth.Get:
+	case protocol.Get:
 		return expectValue(c.value, func() ([]byte, error) { return c.store.get(ctx, c.Key) })
-	case breadth.Txn:
+	case protocol.Txn:
 		return c.store.putAll(ctx, c.txnKeys, c.value)
-	case breadth.Lock:
+	case protocol.Lock:
 		return c.store.(locker).lockAndUnlock(ctx, c.Key)
-	case breadth.Watch:
+	case protocol.Watch:
 		return c.watchOnce(ctx)
-	case breadth.List:
+	case protocol.List:
 		return c.expectCount(c.store.list(ctx, c.Key))
-	case breadth.ListJSON:
+	case protocol.ListJSON:
 		return c.expectCount(c.store.(program).listJSON(ctx, c.Key))
-	case breadth.Count:
+	case protocol.Count:
 		return c.expectCount(c.store.(counter).count(ctx, c.Key))
-	case breadth.Open:
+	case protocol.Open:
 		return c.putThroughNewClient(ctx)
-	case breadth.Start:
+	case protocol.Start:
 		return c.store.(program).start(ctx)
 	}
 	return errors.ErrUnsupported

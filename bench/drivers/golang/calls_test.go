@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/bench/internal/breadth"
+	"github.com/kvonce/kvonce/bench/breadth/protocol"
 )
 
 // staleStore accepts puts, but always has one key with an old value.
@@ -17,12 +17,12 @@ func (staleStore) get(context.Context, string) ([]byte, error) { return []byte("
 func (staleStore) list(context.Context, string) (int, error)   { return 1, nil }
 
 func TestAWrongResultFailsTheCall(t *testing.T) {
-	for call, want := range map[breadth.Call]string{
-		breadth.Get:         `got the value "old", but expected "new"`,
-		breadth.GetAfterPut: `got the value "old"`,
-		breadth.List:        "found 1 keys, but expected 2",
+	for call, want := range map[protocol.Call]string{
+		protocol.Get:         `got the value "old", but expected "new"`,
+		protocol.GetAfterPut: `got the value "old"`,
+		protocol.List:        "found 1 keys, but expected 2",
 	} {
-		c := caller{Job: breadth.Job{Call: call, Count: 2}, store: staleStore{}, value: []byte("new")}
+		c := caller{Job: protocol.Job{Call: call, Count: 2}, store: staleStore{}, value: []byte("new")}
 		_, err := c.call(t.Context())
 		require.ErrorContains(t, err, want)
 	}

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/kvonce/kvonce/bench/internal/breadth"
+	"github.com/kvonce/kvonce/bench/breadth/protocol"
 )
 
 // commandCPU is the CPU time of the current job's commands, which run one at a time.
@@ -52,7 +52,7 @@ func (c cli) start(ctx context.Context) error {
 
 type kvclient struct{ cli }
 
-func openKvclient(job breadth.Job) (store, error) {
+func openKvclient(job protocol.Job) (store, error) {
 	return kvclient{cli{"kvclient", job.Endpoint}}, nil
 }
 
@@ -92,7 +92,7 @@ func (k kvclient) count(ctx context.Context, prefix string) (int, error) {
 
 type etcdctl struct{ cli }
 
-func openEtcdctl(job breadth.Job) (store, error) { return etcdctl{cli{"etcdctl", job.Endpoint}}, nil }
+func openEtcdctl(job protocol.Job) (store, error) { return etcdctl{cli{"etcdctl", job.Endpoint}}, nil }
 
 func (e etcdctl) put(ctx context.Context, key string, value []byte) error {
 	_, err := e.run(ctx, value, "put", key)

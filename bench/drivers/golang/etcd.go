@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
 
-	"github.com/kvonce/kvonce/bench/internal/breadth"
+	"github.com/kvonce/kvonce/bench/breadth/protocol"
 )
 
 type etcd struct {
@@ -19,7 +19,7 @@ type etcd struct {
 	session func() (*concurrency.Session, error)
 }
 
-func openEtcd(job breadth.Job) (store, error) {
+func openEtcd(job protocol.Job) (store, error) {
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{job.Endpoint}, Logger: zap.NewNop()})
 	session := sync.OnceValues(func() (*concurrency.Session, error) { return concurrency.NewSession(c) })
 	return etcd{c, session}, err

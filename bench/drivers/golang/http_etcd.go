@@ -8,7 +8,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/kvonce/kvonce/bench/internal/breadth"
+	"github.com/kvonce/kvonce/bench/breadth/protocol"
 )
 
 // etcdHTTP uses etcd's JSON gateway. It takes keys and values in base64, which is how Go encodes
@@ -17,7 +17,7 @@ type etcdHTTP struct{ api }
 
 type etcdEntry struct{ Key, Value []byte }
 
-func openEtcdHTTP(job breadth.Job) (store, error) {
+func openEtcdHTTP(job protocol.Job) (store, error) {
 	return etcdHTTP{api{url: "http://" + job.Endpoint}}, nil
 }
 

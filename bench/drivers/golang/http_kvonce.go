@@ -10,12 +10,12 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/kvonce/kvonce/bench/internal/breadth"
+	"github.com/kvonce/kvonce/bench/breadth/protocol"
 )
 
 type kvonceHTTP struct{ api }
 
-func openKvonceHTTP(job breadth.Job) (store, error) {
+func openKvonceHTTP(job protocol.Job) (store, error) {
 	return kvonceHTTP{api{url: "http://" + job.Endpoint, addHeaders: deduplicateWrite}}, nil
 }
 

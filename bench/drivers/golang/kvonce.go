@@ -5,13 +5,13 @@ import (
 	"io"
 	"iter"
 
-	"github.com/kvonce/kvonce/bench/internal/breadth"
+	"github.com/kvonce/kvonce/bench/breadth/protocol"
 	"github.com/kvonce/kvonce/client"
 )
 
 type kvonce struct{ client *client.Client }
 
-func openKvonce(job breadth.Job) (store, error) {
+func openKvonce(job protocol.Job) (store, error) {
 	endpoint := client.WithEndpoints(job.Endpoint)
 	if job.Follower {
 		endpoint = client.WithPinnedEndpoints(job.Endpoint)

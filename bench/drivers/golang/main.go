@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/kvonce/kvonce/bench/internal/breadth"
+	"github.com/kvonce/kvonce/bench/breadth/protocol"
 	"github.com/kvonce/kvonce/bench/internal/harness"
 )
 
@@ -27,7 +27,7 @@ type store interface {
 	list(ctx context.Context, prefix string) (keys int, err error)
 }
 
-type opener func(breadth.Job) (store, error)
+type opener func(protocol.Job) (store, error)
 
 var openers = map[[2]string]opener{
 	{"go", "kvonce"}:   openKvonce,
@@ -51,7 +51,7 @@ func serve(open opener) error {
 	jobs, reports := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	stores := map[string]store{}
 	for {
-		var job breadth.Job
+		var job protocol.Job
 		err := jobs.Decode(&job)
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -73,12 +73,12 @@ func serve(open opener) error {
 	}
 }
 
-func run(job breadth.Job, s store, open opener) (breadth.Report, error) {
+func run(job protocol.Job, s store, open opener) (protocol.Report, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	c, err := newCaller(ctx, job, s, open)
 	if err != nil {
-		return breadth.Report{}, err
+		return protocol.Report{}, err
 	}
 	var mu sync.Mutex
 	var latencies []float64
@@ -93,12 +93,12 @@ func run(job breadth.Job, s store, open opener) (breadth.Report, error) {
 	commandCPU = 0
 	load := harness.Load{InFlight: job.InFlight, Duration: duration(job.Seconds), Limit: int64(job.MaxCalls)}
 	if _, err := load.Run(ctx, time.Minute, func(int) harness.Request { return request }); err != nil {
-		return breadth.Report{}, err
+		return protocol.Report{}, err
 	}
 	if len(latencies) == 0 {
-		return breadth.Report{}, errors.New("the job ended before its first call")
+		return protocol.Report{}, errors.New("the job ended before its first call")
 	}
-	return breadth.Report{
+	return protocol.Report{
 		Calls:             len(latencies),
 		MedianSeconds:     harness.Median(latencies),
 		CommandCPUSeconds: commandCPU.Seconds(),

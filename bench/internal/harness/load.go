@@ -1,8 +1,9 @@
+// Package harness generates load, and waits for servers. The drivers import it too, so it depends on
+// no measured system.
 package harness
 
 import (
 	"context"
-	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -22,19 +23,20 @@ type Load struct {
 // Request sends request number i.
 type Request = func(ctx context.Context, i int64) error
 
+// ForAll gives every worker of a load the same request.
+func ForAll(request Request) func(worker int) Request {
+	return func(int) Request { return request }
+}
+
 // Outcome is the number of requests that succeeded, and the duration of their load.
 type Outcome struct {
-	Requests int64
-	Elapsed  time.Duration
+	Requests  int64
+	Elapsed   time.Duration
+	Latencies Latencies // set only by [Load.RunTimed]
 }
 
 // Rate returns the requests per second.
 func (o Outcome) Rate() float64 { return float64(o.Requests) / o.Elapsed.Seconds() }
-
-// Plus returns the outcome of two consecutive loads.
-func (o Outcome) Plus(other Outcome) Outcome {
-	return Outcome{o.Requests + other.Requests, o.Elapsed + other.Elapsed}
-}
 
 // Run sends requests, numbered from 0, and fails at the first error. It cancels requests that are
 // still in flight when the load has overrun its duration by the given time.
@@ -57,14 +59,19 @@ func (l Load) Run(ctx context.Context, overrun time.Duration, requestOf func(wor
 		})
 	}
 	err := group.Wait()
-	return Outcome{completed.Load(), time.Since(start)}, err
+	return Outcome{Requests: completed.Load(), Elapsed: time.Since(start)}, err
 }
 
-// RunTimed is like [Load.Run], but also returns the sorted latencies of the successful requests.
-func (l Load) RunTimed(ctx context.Context, overrun time.Duration,
-	requestOf func(worker int) Request) (Outcome, []time.Duration, error) {
+// RunRetrying sends one kind of request, repeats each until it succeeds, and records the latencies.
+// It fails if a request hangs.
+func (l Load) RunRetrying(ctx context.Context, request Request) (Outcome, error) {
+	return l.RunTimed(ctx, ForAll(Retrying(request)))
+}
+
+// RunTimed is like [Load.Run], but also records the latencies of the successful requests.
+func (l Load) RunTimed(ctx context.Context, requestOf func(worker int) Request) (Outcome, error) {
 	took := make([][]time.Duration, l.InFlight)
-	done, err := l.Run(ctx, overrun, func(worker int) Request {
+	done, err := l.Run(ctx, StallTimeout, func(worker int) Request {
 		request := requestOf(worker)
 		return func(ctx context.Context, i int64) error {
 			sent := time.Now()
@@ -75,17 +82,9 @@ func (l Load) RunTimed(ctx context.Context, overrun time.Duration,
 			return err
 		}
 	})
-	latencies := slices.Concat(took...)
-	slices.Sort(latencies)
-	return done, latencies, err
-}
-
-// Percentile returns the nearest-rank percentile, such as 0.99, of sorted latencies.
-func Percentile(latencies []time.Duration, part float64) time.Duration {
-	if len(latencies) == 0 {
-		return 0
-	}
-	return latencies[int(math.Ceil(part*float64(len(latencies))))-1]
+	done.Latencies = slices.Concat(took...)
+	slices.Sort(done.Latencies)
+	return done, err
 }
 
 // admit waits until request i is due, and reports whether it is still part of the load.

@@ -16,10 +16,12 @@ type Inbox struct {
 }
 
 // NewInbox uses a consumer without a lease, because its peers also write only one transaction.
-func NewInbox(c *client.Client) Inbox { return Inbox{c, c.Consumer(Consumer, WithoutLease())} }
+func NewInbox(c *client.Client) Inbox {
+	return Inbox{c, c.Consumer(Consumer, client.WithoutLease())}
+}
 
 // NewLeasedInbox uses a consumer that takes a lease on each message.
-func NewLeasedInbox(c *client.Client) Inbox { return Inbox{c, c.Consumer(Consumer, withLease())} }
+func NewLeasedInbox(c *client.Client) Inbox { return Inbox{c, c.Consumer(Consumer)} }
 
 // Process sends one message, and reports whether it is a duplicate.
 func (x Inbox) Process(ctx context.Context, key, account string, content []byte) (bool, error) {
@@ -29,4 +31,27 @@ func (x Inbox) Process(ctx context.Context, key, account string, content []byte)
 		return []byte("ok"), nil
 	})
 	return r.Duplicate, err
+}
+
+// ProcessBatch implements [Batcher].
+func (x Inbox) ProcessBatch(ctx context.Context, batch []Delivery) ([]bool, error) {
+	items := make([]client.BatchItem, len(batch))
+	for i, d := range batch {
+		items[i] = client.BatchItem{Message: client.Message{Key: d.Key(), Body: body},
+			Txn: x.client.Txn().Then(client.OpPut(d.Account(), d.Content())), Result: []byte("ok")}
+	}
+	duplicates := make([]bool, 0, len(batch))
+	for _, r := range x.consumer.ProcessBatch(ctx, items) {
+		if r.Err != nil {
+			return nil, r.Err
+		}
+		duplicates = append(duplicates, r.Receipt.Duplicate)
+	}
+	return duplicates, nil
+}
+
+// Read implements [Processor].
+func (x Inbox) Read(ctx context.Context, account string) ([]byte, error) {
+	entry, err := x.client.Get(ctx, account)
+	return entry.Value, err
 }

@@ -1,4 +1,4 @@
-// Package workload generates the messages of the dedup and batch benchmarks, and checks each
+// Package workload generates the messages of the dedup and regression benchmarks, and checks each
 // verdict.
 package workload
 

@@ -252,7 +252,7 @@ func completeWith(fence uint64, key string, then ...Op) *Command {
 }
 
 // statusesOf returns the status of each call of a batch, or 0 for a call that did not run.
-func statusesOf(t *testing.T, batch *Response) []inbox.Status {
+func statusesOf(t testing.TB, batch *Response) []inbox.Status {
 	statuses := make([]inbox.Status, len(batch.Batch))
 	for i, encoded := range batch.Batch {
 		if len(encoded) > 0 {

@@ -46,6 +46,7 @@ var frozenLevels = map[atLevel]levelFeatures{
 	5: {kinds: []Kind{ProcessBatch}},
 	6: {kinds: []Kind{ImportItems}},
 	7: {kinds: []Kind{PutKeepTTL, Refresh}},
+	8: {kinds: []Kind{PutNext}, relations: []Relation{LessOrEqual, GreaterOrEqual}},
 }
 
 func TestEveryReleasedLevelIsFrozen(t *testing.T) {

@@ -56,7 +56,7 @@ func (o oldCluster) start(t *testing.T) (*cluster, released.Programs) {
 // stepsByLevel lists the steps that each feature level added, starting with level 1.
 var stepsByLevel = []struct{ writes, reads []step }{
 	{session, reads}, {levelTwo, nil}, {levelThree, levelThreeReads}, {levelFour, levelFourReads},
-	{levelFive, nil}, {levelSix, levelSixReads}, {levelSeven, levelSevenReads},
+	{levelFive, nil}, {levelSix, levelSixReads}, {levelSeven, levelSevenReads}, {levelEight, levelEightReads},
 }
 
 // writeSession runs the writes that a feature level supports. It returns the requests that read the

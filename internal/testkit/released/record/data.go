@@ -95,7 +95,7 @@ func (n *node) writeRemainingData(ctx context.Context, dir string) (s *recordedS
 		return nil, err
 	}
 	s.Responses, err = n.exchanges(ctx, slices.Concat(reads, userReads, levelThreeReads, ephemeralReads, levelFourReads,
-		batches, levelSixReads, levelSevenReads, retries(), []step{crashedMessage, sequenced}))
+		batches, levelSixReads, levelSevenReads, levelEightReads, retries(), []step{crashedMessage, sequenced}))
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func hasArchived(metrics result) bool { return archivedRecords.MatchString(metri
 // retries returns the session's writes that have an Idempotency-Key. Repeating them returns the
 // original responses.
 func retries() []step {
-	steps := slices.Concat(session, levelTwo, levelThree, levelSeven, authenticated)
+	steps := slices.Concat(session, levelTwo, levelThree, levelSeven, levelEight, authenticated)
 	return slices.DeleteFunc(steps, func(s step) bool { return s.Key == "" })
 }
 

@@ -45,7 +45,7 @@ func (n *node) sessionResponses(ctx context.Context) (list []string, err error) 
 	}
 	defer func() { err = errors.Join(err, c.Close(ctx)) }()
 	list, err = n.responses(ctx, slices.Concat(session, reads, levelTwo, levelThree, levelThreeReads, levelFour,
-		levelFourReads, levelFive, levelSix, levelSixReads, levelSeven, levelSevenReads))
+		levelFourReads, levelFive, levelSix, levelSixReads, levelSeven, levelSevenReads, levelEight, levelEightReads))
 	if err != nil {
 		return nil, err
 	}

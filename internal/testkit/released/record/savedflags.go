@@ -32,7 +32,7 @@ func flagsToSave(scratch string) []string {
 		"--backup-dir=" + filepath.Join(scratch, "scheduled"), "--backup-every=90m", "--backup-keep=7",
 		"--audit-log=" + filepath.Join(scratch, "audit.log"), "--audit-writes",
 		"--backup-to=" + filepath.Join(scratch, "continuous"), "--backup-recipient=" + unusedRecipient,
-		"--backup-retention=72h", fmt.Sprint("--hold-feature-level=", fsm.FeatureLevel),
+		"--backup-retention=72h", fmt.Sprint("--hold-feature-level=", fsm.FeatureLevel), "--initial-auth",
 	}
 }
 

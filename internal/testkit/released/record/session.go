@@ -277,3 +277,38 @@ var levelSevenReads = []step{
 	{Request: "GET /v1/kv?start=carts/extended&end=carts/limited"},
 	renewalMessage,
 }
+
+// levelEight exercises the features that release 0.11.0 added (feature level 8). The wallet's last
+// debits fail at its balance and at a later key. The dead letter keeps an entity that a newer
+// message has advanced, and the raised retention applies to the undeclared consumers.
+var levelEight = []step{
+	{Request: "kvclient put wallet/balance 30"},
+	{Request: "kvclient txn", Input: debitTxn},
+	{Request: "POST /v1/txn", Input: debitTxn, Key: "debit"},
+	debitMessage,
+	{Request: "POST /v1/txn", Input: debitTxn, Key: "debit-declined"},
+	{Request: "POST /v1/txn", Key: "overdraft", Input: `{"then":[{"increment":{"key":"wallet/balance","by":-1,"min":0}}]}`},
+	{Request: "kvclient put wallet/closed/summary 0"},
+	{Request: "POST /v1/txn", Key: "later-key", Input: `{"then":[{"put_next":{"prefix":"wallet/closed/","value":"1"}}]}`},
+
+	{Request: "POST /v1/inbox/process/wallet/newer", Input: `{"entity":"account","sequence":2}`},
+	{Request: "POST /v1/inbox/process/wallet/newer", Input: `{"body":"conflict","entity":"account","sequence":1}`},
+	{Request: "kvclient settings set inbox_retention_ms=20d"},
+}
+
+// debitTxn takes 10 from the wallet and appends an entry, if the balance is from 10 to 30.
+const debitTxn = `{
+	"compare":[{"key":"wallet/balance","op":">=","number":10},{"key":"wallet/balance","op":"<=","number":30}],
+	"then":[{"increment":{"key":"wallet/balance","by":-10}},{"put_next":{"prefix":"wallet/entries/","value":"-10"}}]}`
+
+var debitMessage = step{Request: "POST /v1/inbox/process/wallet/debit", Input: `{"txn":` + debitTxn + `}`}
+
+// levelEightReads lists requests that return the state that levelEight creates, with the option for
+// listings that came in the same release. The last request is a duplicate, so it returns the key
+// that the original created.
+var levelEightReads = []step{
+	{Request: "kvclient list wallet/ --values --after wallet/balance"},
+	{Request: "kvclient inbox consumer wallet"},
+	{Request: "kvclient inbox dead-letters wallet"},
+	debitMessage,
+}

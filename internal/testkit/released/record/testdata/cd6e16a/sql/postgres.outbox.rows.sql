@@ -1,0 +1,3 @@
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/failing', 'payments', 'alice', '{}', '\x', 1799553713355, 1, 1799553714252, 'no such topic');
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/blocked', 'payments', 'alice', '{}', '\x', 1799553713357, 0, 0, NULL);
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/new', 'payments', 'alice', '{"Trace-Id":"\"é\""}', '\x0001ff', 1799553713510, 0, 0, NULL);

@@ -1,0 +1,3 @@
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/failing', 'payments', 'alice', '{}', X'', 1799553712731, 1, 1799553713472, 'no such topic');
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/blocked', 'payments', 'alice', '{}', X'', 1799553712731, 0, 0, NULL);
+INSERT INTO kvonce_outbox_events (outbox, event_key, topic, order_key, headers, body, created_at, failures, retry_at, last_error) VALUES ('events', 'alice/new', 'payments', 'alice', '{"Trace-Id":"\"é\""}', X'0001ff', 1799553712807, 0, 0, NULL);

@@ -59,11 +59,11 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// compile returns the binary for a scenario, and fills the build cache for the last release. Otherwise
+// compile returns the binary for a scenario, and fills the build cache for its release. Otherwise
 // the compilers would starve the scenarios that run at the same time.
 func compile(t *testing.T, s *scenario.Scenario) string {
-	if s.Released {
-		_, err := released.Build(t.Context(), released.Latest, t.TempDir(), "-tags", "faults")
+	if s.Release != "" {
+		_, err := released.Build(t.Context(), s.Release, t.TempDir(), "-tags", "faults")
 		if !errors.Is(err, released.ErrNoHistory) { // the scenario reports this as a skip
 			require.NoError(t, err)
 		}

@@ -78,6 +78,9 @@ func (r *trial) use(p *program, level int) {
 
 func lastRelease(t *testing.T) released.Programs { return release(t, released.Latest) }
 
+// lastReleaseBelowLevel7 returns the last release that obeys a hold below fsm.MinServingLevel.
+func lastReleaseBelowLevel7(t *testing.T) released.Programs { return release(t, released.V0100) }
+
 func release(t *testing.T, version string) released.Programs {
 	programs, err := released.Build(t.Context(), version, clustertest.TempDir(t))
 	if errors.Is(err, released.ErrNoHistory) {
@@ -122,7 +125,7 @@ func TestHoldBelowTheMinimumLevelIsOverridden(t *testing.T) {
 	t.Parallel()
 	r, current := &trial{hosts: newHosts(t, 1)}, clustertest.Build(t)
 	catalog := filepath.Join(r.dataDir(1), "raft", "archive.catalog")
-	p := r.run(lastRelease(t).Node, append(r.args(1), "--hold-feature-level=4")...)
+	p := r.run(lastReleaseBelowLevel7(t).Node, append(r.args(1), "--hold-feature-level=4")...)
 	r.use(p, 4)
 	p.kill()
 	require.NoFileExists(t, catalog)
@@ -143,7 +146,7 @@ func TestRecoveryRejectsACorruptArchiveWithoutGenerations(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	r := &trial{hosts: newHosts(t, 1)}
-	p := r.run(lastRelease(t).Node, append(r.args(1), "--hold-feature-level=4")...)
+	p := r.run(lastReleaseBelowLevel7(t).Node, append(r.args(1), "--hold-feature-level=4")...)
 	r.awaitMetric("feature_level", 4)
 	r.process("a key that is stored uncompressed")
 	r.awaitMetric("archive_records", 1)
@@ -162,12 +165,12 @@ func TestRecoveryRejectsACorruptArchiveWithoutGenerations(t *testing.T) {
 	require.ErrorContains(t, err, "the message archive is corrupt")
 }
 
-// The leader runs the last release, and stays below the minimum level because of another member's
+// The leader runs an old release, and stays below the minimum level because of another member's
 // hold. It accepts the upgraded node, which must not pass requests to it.
 func TestFollowerOfALeaderBelowTheMinimumLevelServesNothing(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
-	h, old := newHosts(t, 3), lastRelease(t)
+	h, old := newHosts(t, 3), lastReleaseBelowLevel7(t)
 	first := startBinary(t, old.Node, h.args(1)...)
 	startBinary(t, old.Node, h.args(2)...)
 	holder := startBinary(t, old.Node, append(h.args(3), "--hold-feature-level=6")...)

@@ -87,26 +87,12 @@ func TestExistingClusterIgnoresInitialAuth(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, f.statusOf("/v1/kv/k", ""))
 }
 
-func TestLastReleaseReplaysAFoundingWithInitialAuth(t *testing.T) {
-	slow.Test(t)
-	t.Parallel()
-	r := &trial{hosts: newHosts(t, 1)}
-	p := r.run(clustertest.Build(t), append(r.args(1), "--initial-auth", "--hold-feature-level=7")...)
-	code, token, errs := runMain(nil, "admin", "token", "--data-dir", r.dataDir(1))
-	require.Zero(t, code, errs)
-	p.kill()
-
-	r.run(lastRelease(t).Node)
-	require.Equal(t, http.StatusUnauthorized, httpStatus(t, r.base, "/v1/kv/k", ""))
-	require.Equal(t, http.StatusNotFound, httpStatus(t, r.base, "/v1/kv/k", strings.TrimSpace(token)))
-}
-
 // Only its node records distinguish this cluster from one whose first leader has crashed.
 func TestEmptyClusterAtLevel1IgnoresInitialAuth(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	r := &trial{hosts: newHosts(t, 1)}
-	p := r.run(lastRelease(t).Node, append(r.args(1), "--hold-feature-level=1")...)
+	p := r.run(lastReleaseBelowLevel7(t).Node, append(r.args(1), "--hold-feature-level=1")...)
 	r.awaitMetric("feature_level", 1)
 	p.kill()
 

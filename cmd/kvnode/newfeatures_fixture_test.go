@@ -44,7 +44,6 @@ const upgradeAdvice = "(?s)UNKNOWN_COMMAND.*upgrade"
 // expectation describes the cluster that a caller meets.
 type expectation struct {
 	rejected bool // the cluster is below the feature's level
-	oldNode  bool // the caller's node runs the release
 }
 
 func (e expectation) check(t *testing.T, way string, err error) {
@@ -170,14 +169,11 @@ func (c *caller) post(t *testing.T, want expectation) {
 		{"/v1/inbox/process-batch/" + c.name, `{"messages": [{"key": "listed", "txn": ` + c.json + `}]}`, http.Header{}},
 	} {
 		status, body := c.send(t, request.path, request.body, request.header)
-		switch {
-		case !want.rejected:
-			assert.Equal(t, http.StatusOK, status, "%s: %s", request.path, body)
-		case want.oldNode: // It cannot parse the request. The SDKs translate its response.
-			assert.Equal(t, http.StatusBadRequest, status, "%s: %s", request.path, body)
-		default:
+		if want.rejected {
 			assert.Equal(t, http.StatusNotImplemented, status, "%s: %s", request.path, body)
 			assert.Contains(t, body, "upgrade", request.path)
+		} else {
+			assert.Equal(t, http.StatusOK, status, "%s: %s", request.path, body)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,7 +18,6 @@ import (
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -68,12 +68,37 @@ func (h hosts) open(n int, options ...client.Option) *client.Client {
 }
 
 // expectRejections tries every feature through node n, and keeps the callers for a later retry.
-func (r *rollout) expectRejections(route string, n int, isOld bool) {
+func (r *rollout) expectRejections(route string, n int) {
 	for _, f := range featuresOfLevel8 {
 		c := &caller{hosts: r.hosts, feature: f, node: n, name: route + "-" + f.name}
 		r.callers = append(r.callers, c)
-		r.t.Run(c.name, func(t *testing.T) { c.callInEveryWay(t, expectation{rejected: true, oldNode: isOld}) })
+		r.t.Run(c.name, func(t *testing.T) { c.callInEveryWay(t, expectation{rejected: true}) })
 	}
+	r.handleConcurrently(route, n)
+}
+
+// handleConcurrently delivers so many messages at once that their leases would share batches. The
+// cluster rejects those batches, so the client must send the calls singly.
+func (r *rollout) handleConcurrently(name string, n int) {
+	const messages = 100
+	ctx, kv := r.t.Context(), r.open(n)
+	consumer := kv.Consumer(name, client.WithMaxAttempts(1))
+	count := func(_ context.Context, w *client.Work) ([]byte, error) {
+		w.Txn.Then(client.OpIncrement(name, 1))
+		return nil, nil
+	}
+	var deliveries sync.WaitGroup
+	for i := range 2 * messages {
+		deliveries.Go(func() {
+			_, err := consumer.Handle(ctx, client.Message{Key: fmt.Sprint(i % messages)}, count)
+			assert.NoError(r.t, err, name)
+		})
+	}
+	deliveries.Wait()
+	total, err := kv.Get(ctx, name)
+	require.NoError(r.t, err)
+	require.Equal(r.t, fmt.Sprint(messages), string(total.Value), name)
+	require.NoError(r.t, kv.Close(ctx))
 }
 
 // oneMessage is a broker with a single message.
@@ -126,36 +151,36 @@ func (r *rollout) startConsumer() (awaitProcessed func()) {
 	}
 }
 
-// Each combination of versions rejects the features in its own way. None may keep any trace of the
-// attempt, so that the same calls succeed after the upgrade.
+// Under a hold, each combination of versions must reject the features and keep no trace of the
+// attempt, so that the same calls succeed after the level has risen.
 func TestFeaturesOfLevel8FailHarmlesslyUntilTheLevelRises(t *testing.T) {
 	slow.Test(t)
 	t.Parallel()
 	const hold = "--hold-feature-level=7"
-	old, current := release(t, released.V0100).Node, clustertest.Build(t)
+	old, current := lastRelease(t).Node, clustertest.Build(t)
 	r := &rollout{hosts: newHosts(t, 3), running: map[int]*program{}}
 	r.restart(1, current, hold)
-	r.restart(2, old)
-	r.restart(3, old)
+	r.restart(2, old, hold)
+	r.restart(3, old, hold)
 	r.lead(2)
 	r.awaitEqualStates(7)
 	awaitProcessed := r.startConsumer()
-	r.expectRejections("old-leader", 2, true)
-	r.expectRejections("old-follower-of-old", 3, true)
-	r.expectRejections("new-follower", 1, false)
+	r.expectRejections("old-leader", 2)
+	r.expectRejections("old-follower-of-old", 3)
+	r.expectRejections("new-follower", 1)
 
 	r.lead(1)
-	r.expectRejections("old-follower-of-new", 3, true)
+	r.expectRejections("old-follower-of-new", 3)
 	r.awaitEqualStates(7)
 
 	r.restart(2, current, hold)
 	r.restart(3, current, hold)
 	r.lead(1)
-	r.expectRejections("held", 1, false)
+	r.expectRejections("held", 1)
 	code, _, errs := runMain(nil, "admin", "snapshot", "--data-dir", r.dataDir(2))
 	require.Zero(t, code, errs)
-	r.restart(2, old) // from a snapshot of this version
-	r.restart(3, old) // from the log
+	r.restart(2, old, hold) // from a snapshot of this version
+	r.restart(3, old, hold) // from the log
 	r.lead(1)
 	r.awaitEqualStates(7)
 

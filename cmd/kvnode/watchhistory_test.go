@@ -3,7 +3,6 @@
 package main
 
 import (
-	"fmt"
 	"syscall"
 	"testing"
 
@@ -11,7 +10,6 @@ import (
 
 	"github.com/kvonce/kvonce/internal/server/datadir"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
-	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -43,23 +41,4 @@ func TestWatchHistorySurvivesSIGTERMButNotACrash(t *testing.T) {
 
 	r.run(current)
 	r.awaitMetric(oldestRevision, 1)
-}
-
-// A release that does not know the file leaves it behind, while the data moves on.
-func TestWatchHistoryIsNotResumedAcrossChangesOfTheLastRelease(t *testing.T) {
-	slow.Test(t)
-	t.Parallel()
-	r, current := &trial{hosts: newHosts(t, 1)}, clustertest.Build(t)
-	p := r.run(current, append(r.args(1), fmt.Sprint("--hold-feature-level=", released.Levels[released.Latest]))...)
-	r.writeAndSnapshot("first")
-	p.terminate()
-	require.FileExists(t, datadir.WatchHistoryPath(r.dataDir(1)))
-
-	p = r.run(lastRelease(t).Node)
-	r.writeAndSnapshot("second")
-	p.kill()
-
-	r.run(current)
-	r.awaitMetric(oldestRevision, 2)
-	require.NoFileExists(t, datadir.WatchHistoryPath(r.dataDir(1)))
 }

@@ -180,7 +180,7 @@ func (c *entryChecker) checkActivity(bookings []*history.Operation, events []his
 		}
 	}
 	byWriter, byBranch := map[string]int{}, map[bool]int{}
-	var failures, rejections, lost int
+	var failures, lost int
 	for _, op := range bookings {
 		b := op.Booking
 		if _, read := c.read[entryID{booking: b.ID}]; b.Doomed {
@@ -190,7 +190,6 @@ func (c *entryChecker) checkActivity(bookings []*history.Operation, events []his
 		byWriter[op.Process] += boolToInt(len(b.Keys) > 0 && op.Start > restored)
 		byBranch[b.Succeeded] += boolToInt(len(b.Keys) > 0)
 		failures += boolToInt(b.FailedAt != "")
-		rejections += boolToInt(op.Code == "UNKNOWN_COMMAND" && op.Outcome == history.Failed)
 	}
 	for _, writer := range slices.Sorted(maps.Keys(byWriter)) {
 		c.needAtLeast("bookings of "+writer, byWriter[writer], 1)
@@ -198,7 +197,6 @@ func (c *entryChecker) checkActivity(bookings []*history.Operation, events []his
 	c.needAtLeast("committed bookings", len(c.committed), expect.Bookings)
 	c.needAtLeast("bookings in the rarer branch", min(byBranch[true], byBranch[false]), 1)
 	c.needAtLeast("failures with a key", failures, 1)
-	c.needAtLeast("bookings below the feature level", rejections, expect.EarlyBookings)
 	c.needAtLeast("bookings that were read and then discarded by a restore", lost, expect.DoomedBookings)
 }
 

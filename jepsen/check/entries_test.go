@@ -77,7 +77,7 @@ func TestEntriesFindsViolations(t *testing.T) {
 }
 
 func TestEntriesIsUndecidedWithoutTheExpectedActivity(t *testing.T) {
-	for _, expect := range []Expect{{Bookings: 3}, {EarlyBookings: 1}, {DoomedBookings: 1}} {
+	for _, expect := range []Expect{{Bookings: 3}, {DoomedBookings: 1}} {
 		r := newEntriesRun()
 		r.expect = expect
 		require.Equal(t, history.Undecided, r.check().Result, "%+v", expect)

@@ -29,10 +29,9 @@ type Expect struct {
 	LateWrites int `json:"late_writes,omitempty"`
 	// BatchReplays is the minimum number of batches whose retry must get the stored response.
 	BatchReplays int `json:"batch_replays,omitempty"`
-	// Bookings, EarlyBookings and DoomedBookings are the minimum numbers of bookings that must be
-	// committed, be rejected below their feature level, and be read before a restore discards them.
+	// Bookings and DoomedBookings are the minimum numbers of bookings that must be committed, and be
+	// read before a restore discards them.
 	Bookings       int `json:"bookings,omitempty"`
-	EarlyBookings  int `json:"early_bookings,omitempty"`
 	DoomedBookings int `json:"doomed_bookings,omitempty"`
 	// WithheldOps accepts a duplicate in a batch without its operations' results. A node withholds
 	// them if the caller has just lost its permission for the keys.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/fsm"
+	"github.com/kvonce/kvonce/internal/testkit/released"
 	"github.com/kvonce/kvonce/jepsen/bucket"
 	"github.com/kvonce/kvonce/jepsen/check"
 	"github.com/kvonce/kvonce/jepsen/cluster"
@@ -41,8 +42,8 @@ func backups() *Scenario {
 		About: "all nodes are destroyed twice, amid kills, partitions, snapshots and a failing store; every point " +
 			"restored from the continuous backup equals the history, and a current backup restores despite mistakes",
 		Backend: cluster.Loopback, Backup: true, NoBackground: true,
-		// The current version never serves at the held level, so the last release writes that data.
-		Released: true,
+		// The current version never serves at the held level, so an old release writes that data.
+		Release: released.V0100,
 		// A node that catches up from a snapshot lacks entries, and may leave a gap if it leads
 		// before they are shipped. The scenario forbids gaps that it did not make, so it takes all
 		// snapshots.

@@ -5,6 +5,8 @@ package scenario
 import (
 	"fmt"
 	"math/rand/v2"
+
+	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
 // origin is the history that a cluster has gone through before the faults begin.
@@ -50,6 +52,14 @@ func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN
 func (p profile) String() string {
 	return fmt.Sprintf("%s: snapshot=%t compaction=%t values=%dB log=%dMiB slow-links=%t memory-cap=%dMiB",
 		p.origin, p.snapshot, p.compacts, p.valueBytes, p.logMiB, p.slowLinks, p.memoryMiB)
+}
+
+// release returns the commit of the release with which the nodes start, if any.
+func (p profile) release() string {
+	if p.origin == upgraded {
+		return released.Latest
+	}
+	return ""
 }
 
 func (p profile) flags() []string {

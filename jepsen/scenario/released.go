@@ -11,13 +11,13 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// released builds kvnode from the last release with the "faults" tag, if the scenario needs that
-// binary. It returns ErrMissing if the clone lacks the Git history.
+// released builds kvnode from the scenario's release, if it has one, with the "faults" tag.
+// It returns ErrMissing if the clone lacks the Git history.
 func (s *Scenario) released(ctx context.Context, dir string) (string, error) {
-	if !s.Released {
+	if s.Release == "" {
 		return "", nil
 	}
-	p, err := released.Build(ctx, released.Latest, filepath.Join(dir, "released"), "-tags", "faults")
+	p, err := released.Build(ctx, s.Release, filepath.Join(dir, "released"), "-tags", "faults")
 	if errors.Is(err, released.ErrNoHistory) {
 		return "", fmt.Errorf("%w: %w", ErrMissing, err)
 	}

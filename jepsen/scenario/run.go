@@ -102,7 +102,7 @@ type harness struct {
 	cluster      *cluster.Cluster
 	disks        map[string]*lossfs.FS
 	schedule     *os.File
-	old          string // path of the last release's kvnode, if the scenario needs it
+	old          string // path of the kvnode of the scenario's release, if it has one
 	backup       *backupSetup
 	balancer     *balancer
 	conns        []*grpc.ClientConn
@@ -262,7 +262,7 @@ func (m *harness) start(ctx context.Context) (err error) {
 		flags, env = append(flags, m.backup.flags...), append(env, m.backup.bucket.Env()...)
 	}
 	first := m.options.Binary
-	if m.scenario.Released {
+	if m.scenario.Release != "" {
 		first = m.old
 	}
 	// Use BoltDB on some nodes, so that both log stores are exposed to all faults.

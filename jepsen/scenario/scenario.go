@@ -51,8 +51,9 @@ type Scenario struct {
 	Balanced bool
 	// Race requires a binary built with the race detector.
 	Race bool
-	// Released starts the nodes with the last release.
-	Released bool
+	// Release is the commit of the release with which the nodes start. If it is empty, they start
+	// with the current version.
+	Release string
 	// Workloads returns the workloads that generate the traffic. The next three fields are the
 	// numbers of additional raw-protocol clients:
 	//
@@ -95,8 +96,8 @@ type Run struct {
 	Seed     uint64
 	// Payments is copied from Options.
 	Payments int
-	// Today is the path of the current kvnode binary. Old is the path of the last release's
-	// binary, if the scenario needs it.
+	// Today is the path of the current kvnode binary. Old is that of the scenario's
+	// release, if it has one.
 	Today, Old string
 	// Askers are the clients through which Scenario.Steps sends requests.
 	Askers     []*workload.Copier

@@ -33,7 +33,7 @@ func Sequences(d time.Duration, members int, network cluster.Backend, seed uint6
 	return &Scenario{
 		Name: SequencesName, About: p.String(),
 		Nodes: min(members, mostMembers) + spares, Joining: spares, Backend: network, Disks: true, Flags: p.flags(),
-		Released: p.origin == upgraded, MemoryMiB: p.memoryMiB,
+		Release: p.release(), MemoryMiB: p.memoryMiB,
 		Workloads: func(r *Run) []workload.Workload {
 			return append(mixed(r), workload.Blobs(p.valueBytes), workload.Grants(), workload.Redeliveries{}.Workload())
 		},

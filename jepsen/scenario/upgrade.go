@@ -21,15 +21,8 @@ var releasedLevel = released.Levels[released.Latest]
 // upgradeRaisesLevel is true once the current version has a feature level that the last release lacks.
 var upgradeRaisesLevel = releasedLevel < fsm.FeatureLevel
 
-// putNextLevel is the feature level that the entries workload needs.
-const putNextLevel = 8
-
 func upgrade() *Scenario {
 	afterwards, notes, exits := "that release can still join", []string{versionsShared, oldAccepted}, 7
-	earlyBookings := 0
-	if releasedLevel < putNextLevel {
-		earlyBookings = 10
-	}
 	if upgradeRaisesLevel {
 		afterwards = "the feature level then rises and excludes that release"
 		notes, exits = []string{versionsShared, levelRisen, oldRefused}, 8
@@ -39,12 +32,12 @@ func upgrade() *Scenario {
 		About: "rolling upgrade from release " + released.Numbers[released.Latest] + " with one rollback; " +
 			"both versions archive messages and grant locks; " + afterwards +
 			"; authentication is enabled, and earlier requests stay deduplicated",
-		Released: true, Nodes: 4, Joining: 1, Flags: []string{"--snapshot-entries=100", "--trailing-entries=10"},
+		Release: released.Latest, Nodes: 4, Joining: 1, Flags: []string{"--snapshot-entries=100", "--trailing-entries=10"},
 		Workloads: func(r *Run) []workload.Workload { return append(allWorkloads(r), workload.Messages()) },
 		Workers:   2, Rate: 40, Copiers: 1, Askers: 1, Batches: true,
 		Steps: rollingUpgrade,
 		Expect: check.Expect{Applied: common, Replayed: 50, LeaderChanges: 2, Restores: 2, Kills: exits, Notes: notes,
-			Bookings: 10, EarlyBookings: earlyBookings, FaultWindows: true},
+			Bookings: 10, FaultWindows: true},
 		Gap: 10 * time.Second,
 	}
 }

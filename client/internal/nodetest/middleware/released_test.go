@@ -10,10 +10,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -84,10 +83,14 @@ func (i instance) post(t *testing.T, key string, status int) reply {
 func TestRequestsOfEveryReleaseSurviveTheUpgrade(t *testing.T) {
 	slow.Test(t)
 	current := startInstance(t, ".", "./testdata/service")
-	for _, version := range slow.OldestAndNewest(released.Versions) {
+	// 0.10.0 was the last release to store references, so no sample may omit it.
+	firstWithoutReferences := slices.Index(released.Versions, released.V0110)
+	versions := slices.Concat(slow.OldestAndNewest(released.Versions[:firstWithoutReferences]),
+		slow.OldestAndNewest(released.Versions[firstWithoutReferences:]))
+	for _, version := range versions {
 		t.Run(released.Numbers[version], func(t *testing.T) {
 			old := startRelease(t, version)
-			for _, old.NoOlderProcess = range []bool{false, true} { // 0.1.0 lacks the field
+			for _, old.NoOlderProcess = range []bool{false, true} { // Only 0.2.0 to 0.10.0 have the field.
 				old.Service = rand.Text()
 				current.Service = old.Service
 				requireHandover(t, old, current)
@@ -122,32 +125,4 @@ func requireSameKeyInRerun(t *testing.T, first, second instance) {
 	rerun := second.post(t, key, http.StatusCreated)
 	require.Equal(t, failed.ranWith, rerun.ranWith)
 	require.Equal(t, reply{status: http.StatusCreated, body: rerun.body}, first.post(t, key, http.StatusAccepted))
-}
-
-func TestRollingDeployRunsEachRequestOnce(t *testing.T) {
-	slow.Test(t)
-	withReferences, current := startRelease(t, released.V0100), startInstance(t, ".", "./testdata/service")
-	withReferences.Service, current.Service = t.Name(), t.Name()
-	withoutReferences := withReferences
-	withoutReferences.NoOlderProcess = true
-	for _, old := range []instance{withReferences, withoutReferences} {
-		requireHandover(t, current, old)
-	}
-	// An instance that writes references would change the key, so the upgrade steps rule that out.
-	requireSameKeyInRerun(t, current, withoutReferences)
-
-	for range slow.Rounds(50) {
-		key := rand.Text()
-		var runs atomic.Int64
-		var requests sync.WaitGroup
-		for _, i := range []instance{withReferences, withoutReferences, current, current} {
-			requests.Go(func() {
-				if i.post(t, key, http.StatusCreated).ranWith != "" {
-					runs.Add(1)
-				}
-			})
-		}
-		requests.Wait()
-		require.EqualValues(t, 1, runs.Load())
-	}
 }

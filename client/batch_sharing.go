@@ -7,9 +7,6 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// sharingLevel is the feature level from which Begin, Complete and Process calls share batches.
-const sharingLevel = 8
-
 // combiners has a combiner for each kind of call. The kinds never share a batch, because completions
 // have priority on a busy node, are accepted on a full disk, and are never shed.
 type combiners struct{ process, begin, complete *combiner }
@@ -22,14 +19,6 @@ func newCombiners(c *Consumer) combiners {
 	return combiners{process: newCombiner("process"), begin: newCombiner("begin"), complete: newCombiner("complete")}
 }
 
-// noteFeatureLevel records the feature level that an inbox result reports, if any. The level can
-// also fall, if the cluster is replaced by one that was restored from a backup.
-func (c *Client) noteFeatureLevel(r *kvoncev1.InboxResult) {
-	if level := r.GetFeatureLevel(); level != 0 && level != c.featureLevel.Load() {
-		c.featureLevel.Store(level)
-	}
-}
-
 // mayShare reports whether a message's call may share a batch. Run accepts all, but other callers may
 // rely on properties of single requests: their own traces, their number, and their order, which the
 // fallback from a batch does not keep.
@@ -39,19 +28,7 @@ func (c *Consumer) mayShare(m *Message) bool {
 	return c.inRun || (config.Tracer == nil && config.MaxUnresolved == 0 && !needsOrder)
 }
 
-// callCombinedIfSupported is like Consumer.call, but lets the call share a batch once the cluster
-// has reported sharingLevel.
-func (c *Consumer) callCombinedIfSupported(
-	ctx context.Context, b *combiner, m *Message, call *kvoncev1.BatchMessage,
-) (inboxResponse, error) {
-	if c.client.featureLevel.Load() < sharingLevel {
-		return c.call(ctx, b.op, m, call.Call(nil))
-	}
-	return c.callCombined(ctx, b, m, call)
-}
-
-// callCombined is like callCombinedIfSupported, for a call that may share a batch at any feature
-// level.
+// callCombined is like Consumer.call, but lets the call share a batch.
 func (c *Consumer) callCombined(
 	ctx context.Context, b *combiner, m *Message, call *kvoncev1.BatchMessage,
 ) (inboxResponse, error) {

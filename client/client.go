@@ -41,8 +41,6 @@ type Client struct {
 	// committing counts the callers of all combiners.
 	committing  atomic.Int64
 	entityTurns entityTurns
-	// featureLevel is the level that the cluster last reported in an inbox result, or 0.
-	featureLevel atomic.Uint32
 }
 
 // Open creates a client, which the caller must close. It fails if an option is invalid or the

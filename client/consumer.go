@@ -99,7 +99,7 @@ func (c *Consumer) Process(ctx context.Context, m Message, t *Txn, options ...Re
 		return Receipt{}, err
 	}
 	process := c.processOf(&m, txn, recordOf(options))
-	resp, err := c.callCombinedIfSupported(ctx, c.combiners.process, &m, &kvoncev1.BatchMessage{Process: process})
+	resp, err := c.callCombined(ctx, c.combiners.process, &m, &kvoncev1.BatchMessage{Process: process})
 	return resp.receipt(), err
 }
 
@@ -163,7 +163,6 @@ func (c *Consumer) conclude(op string, m *Message, resp *inboxResponse, failure 
 	} else {
 		err = resp.failure(op, m)
 	}
-	c.client.noteFeatureLevel(resp.result())
 	c.operatorHolds.note(op, m.Key, resp, err)
 	c.reportDecision(op, m, resp, err, time.Since(start))
 	if resp.result().GetStatus() == kvoncev1.InboxResult_STALE {

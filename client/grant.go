@@ -97,7 +97,7 @@ func (c *Consumer) begin(ctx context.Context, m *Message, alone bool) (inboxResp
 	// SpanMs is the protocol's name for the idempotency window.
 	begin := &kvoncev1.Begin{Delivery: c.deliveryOf(m), Owner: owner, LeaseMs: c.lease,
 		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}
-	return c.callCombinedIfSupported(ctx, c.combiners.begin, m, &kvoncev1.BatchMessage{Begin: begin})
+	return c.callCombined(ctx, c.combiners.begin, m, &kvoncev1.BatchMessage{Begin: begin})
 }
 
 // grant builds a Grant from a Begin response. The lease is measured on the local monotonic clock,
@@ -285,7 +285,7 @@ func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inbo
 	c := g.consumer
 	complete := &kvoncev1.Complete{Fence: g.fence, Txn: txn, Result: r.result, RecordFailed: r.failed,
 		ElseBranch: r.elseBranch, SequenceUnset: c.sequenceUnset}
-	resp, err := c.callCombinedIfSupported(ctx, c.combiners.complete, &g.message, &kvoncev1.BatchMessage{Complete: complete})
+	resp, err := c.callCombined(ctx, c.combiners.complete, &g.message, &kvoncev1.BatchMessage{Complete: complete})
 	if err == nil {
 		g.end(context.Canceled)
 	} else {

@@ -49,8 +49,8 @@ func Limit(n uint64) ReadOption { return func(o *readOptions) { o.limit = n } }
 // KeysOnly omits the values from [Client.List], [Client.Range], [Client.Pages] and [Client.GetPrefix].
 func KeysOnly() ReadOption { return func(o *readOptions) { o.keysOnly = true } }
 
-// CountOnly makes [Client.Pages] count the keys on the node, instead of reading them. Add up the
-// Count fields of the pages. There is only one page, unless the node is older than this client.
+// CountOnly makes [Client.Pages] count the keys on the node, instead of reading them. It then
+// returns one page, whose Count field is the result.
 func CountOnly() ReadOption {
 	return func(o *readOptions) { o.read.CountOnly, o.keysOnly = true, true }
 }
@@ -151,7 +151,10 @@ func (c *Client) readPage(ctx context.Context, op string, o *readOptions) (Page,
 	}
 	read := r.GetRead()
 	p := Page{Meta: convert.Meta(node, r), KeyValues: convert.KeyValues(read.GetKvs()), More: read.GetMore()}
-	p.Count = max(read.GetCount(), uint64(len(p.KeyValues)))
+	p.Count = uint64(len(p.KeyValues))
+	if o.read.CountOnly {
+		p.Count = read.GetCount()
+	}
 	p.AgeKnown = o.read.Consistency == kvoncev1.Consistency_LINEARIZABLE || read.AgeMs != nil
 	p.Age.Age = time.Duration(read.GetAgeMs()) * time.Millisecond
 	return p, nil

@@ -135,36 +135,23 @@ func TestLongKeyListingOutlastsTheTimeoutAndReportsItsStalestPage(t *testing.T) 
 	})
 }
 
-func TestCountSumsPages(t *testing.T) {
-	const progress = "kvclient: counted 20 keys so far\n"
+func TestCountIsPrintedUnlessItFails(t *testing.T) {
 	for name, c := range map[string]struct {
-		output, stdout, stderr string
-		limit                  uint64
-		err                    error
+		output, stdout string
+		limit          uint64
+		err            error
 	}{
-		"plain":   {stdout: "30\n", stderr: progress},
+		"plain":   {stdout: "30\n"},
 		"limit":   {limit: 15, stdout: "15\n"},
-		"failure": {err: client.ErrUnavailable, stderr: progress},
+		"failure": {err: client.ErrUnavailable},
 		"json":    {output: "json", stdout: `{"count":30,"index":7,"node":"n1","replayed":false,"revision":0,"term":0}` + "\n"},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			a, stdout := listingApp(t, c.output)
-			var stderr strings.Builder
-			a.stderr = &stderr
-			l := listing{app: a, count: true, limit: c.limit}
-			err := l.printPages(func(yield func(client.Page, error) bool) {
-				for i := range uint64(3) {
-					time.Sleep(progressInterval * 3 / 4)
-					if !yield(client.Page{Meta: client.Meta{Node: "n1", Index: 7 + i}, Count: 10, More: i < 2}, nil) {
-						return
-					}
-				}
-				if c.err != nil {
-					yield(client.Page{}, c.err)
-				}
-			})
-			require.ErrorIs(t, err, c.err, name)
-			require.Equal(t, []string{c.stdout, c.stderr}, []string{stdout.String(), stderr.String()}, name)
+		a, stdout := listingApp(t, c.output)
+		l := listing{app: a, count: true, limit: c.limit}
+		err := l.printPages(func(yield func(client.Page, error) bool) {
+			yield(client.Page{Meta: client.Meta{Node: "n1", Index: 7}, Count: 30}, c.err)
 		})
+		require.ErrorIs(t, err, c.err, name)
+		require.Equal(t, c.stdout, stdout.String(), name)
 	}
 }

@@ -216,18 +216,13 @@ func (l *listing) printPlain(pages iter.Seq2[client.Page, error]) error {
 	return nil
 }
 
-// printCount prints no number after an error, because a partial count looks like a complete one.
 func (l *listing) printCount(pages iter.Seq2[client.Page, error]) error {
 	var count uint64
-	nextProgress := time.Now().Add(progressInterval)
 	for page, err := range l.untilLimit(pages) {
 		if err != nil {
 			return err
 		}
-		if count += page.Count; page.More && time.Now().After(nextProgress) {
-			nextProgress = time.Now().Add(progressInterval)
-			l.hint("counted %d keys so far", count)
-		}
+		count += page.Count
 	}
 	return l.printResult(number(count)+"\n", fields{"count": count}.age(l.oldest.Age), l.oldest.Meta)
 }

@@ -176,8 +176,8 @@ func (c *Cluster) ready(all Survey) error {
 // none of them is known to be limited to the current level. A node can report ready before the
 // level rises, because it waits for the new level only briefly at startup.
 func (all Survey) featureLevelPending(leader *kvoncev1.StatusResponse) bool {
-	level := leader.GetFeatureLevel() // 0 if the leader does not report it
-	return level > 0 && !slices.ContainsFunc(leader.GetMembers(), func(m *kvoncev1.Member) bool {
+	level := leader.GetFeatureLevel()
+	return !slices.ContainsFunc(leader.GetMembers(), func(m *kvoncev1.Member) bool {
 		return all[m.GetId()] == nil || m.GetFeatureLevel() == level
 	})
 }

@@ -106,7 +106,7 @@ interface Cluster {
   duplicates: number;
   clients: number;
   keys: number;
-  messages: { uncertain: number; dead_letters: number; dead_letters_waiting?: number; in_progress: number; completed: number };
+  messages: { uncertain: number; dead_letters: number; dead_letters_waiting: number; in_progress: number; completed: number };
   waiting: { reason: string }[];
   backlogs: { longest_pending_ms: number }[];
   quotas: Quota[];

@@ -37,7 +37,7 @@ const states = {
   UncertainMessages: messages({ uncertain: 1 }),
   MessagesStuck: (cluster) => cluster.backlogs[0].longest_pending_ms++,
   ConsumersPaused: warning("consumers_paused"),
-  DeadLetters: messages({ dead_letters: 122 }),
+  DeadLetters: messages({ dead_letters_waiting: 122 }),
   BackupOld: (cluster) => cluster.nodes.forEach((n) => (n.last_backup_unix_ms -= 2 * day)),
   BackupBehind: (cluster) => cluster.nodes[0].continuous_backup.lag_ms++,
   BackupBroken: warning("backup_broken"),
@@ -70,7 +70,7 @@ const onlyInPrometheus = [
 /** The level of a cluster that is just short of every threshold, after a change. */
 function levelAfter(change) {
   const cluster = {
-    leader: "n1", loaded: true, messages: { uncertain: 0, dead_letters: 0 },
+    leader: "n1", loaded: true, messages: { uncertain: 0, dead_letters_waiting: 0 },
     backlogs: [{ consumer: "payments", longest_pending_ms: 1_800_000 }], quotas: [{ name: "inbox_records", used: 7, limit: 10 }],
     nodes: ["n1", "n2"].map((id) => ({
       id, answers: true, ready: true, warnings: [], applied_index: 100, certificate_expiry_unix_ms: Date.now() + 15 * day,

@@ -73,7 +73,7 @@ test("health shows a quota's warning once, and does not ask to retry a conflict"
   const nodes = ["n1", "n2"].map((id) => ({
     id, answers: true, ready: true, warnings: [{ name: "inbox_bytes_projected", message: `figure of ${id}` }],
   }));
-  const cluster = { leader: "n1", nodes, loaded: true, messages: { dead_letters: 1 }, backlogs: [], quotas: [{ name: "inbox_bytes" }] };
+  const cluster = { leader: "n1", nodes, loaded: true, messages: { dead_letters_waiting: 1 }, backlogs: [], quotas: [{ name: "inbox_bytes" }] };
   const [quota, letters, ...rest] = healthReasons(cluster, {}).map(({ text }) => text);
   assert.deepEqual([quota, rest], ["n1, n2: figure of n1.", []]);
   assert.doesNotMatch(letters, /retr/);

@@ -54,19 +54,13 @@ export function healthReasons(cluster, trends) {
 }
 
 /**
- * Omits the dead letters that were retried, redriven or replaced, unless the node is too old to count them.
- * @type {(messages: Cluster["messages"]) => number}
- */
-export const waitingLetters = (messages) => messages.dead_letters_waiting ?? messages.dead_letters;
-
-/**
  * Paused consumers and stopped messages are among the nodes' warnings.
  * @param {Cluster} cluster
  * @returns {Reason[]}
  */
 function inboxReasons({ messages, backlogs, quotas }) {
   const { uncertain } = messages;
-  const letters = waitingLetters(messages);
+  const letters = messages.dead_letters_waiting;
   return [
     ...quotas.flatMap(({ name, used, limit }) =>
       reason("critical", name.startsWith("inbox_") && limit > 0 && used >= limit && `The quota ${name} is full, so messages are rejected.`)),

@@ -5,7 +5,7 @@ import { chart } from "./chart.js";
 import { readCluster, traffic, trends } from "./cluster.js";
 import { h } from "./dom.js";
 import { ago, compact, count, duration, latency, none, plural, size } from "./format.js";
-import { backups, continuousBackup, healthReasons, waitingLetters } from "./health.js";
+import { backups, continuousBackup, healthReasons } from "./health.js";
 import { letterReasons } from "./message.js";
 import { badge, banner, hint, labelled, link, messageLink, name, preview, section, table } from "./widgets.js";
 
@@ -87,7 +87,7 @@ function attention({ waiting, messages }) {
       State: (m) => (m.reason ? badge("critical", "dead letter") : badge("warning", "uncertain")),
       Reason: (m) => preview(reasons.get(m.reason) ?? m.reason),
     }),
-    messages.uncertain + waitingLetters(messages) > waiting.length && hint("The ", link("inbox", {}, "inbox"), " lists all of them.")));
+    messages.uncertain + messages.dead_letters_waiting > waiting.length && hint("The ", link("inbox", {}, "inbox"), " lists all of them.")));
 }
 
 /** @type {(node: Member) => Child} */

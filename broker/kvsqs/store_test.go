@@ -22,7 +22,7 @@ func newMemoryStore() *memoryStore { return &memoryStore{applied: map[string]boo
 
 func (s *memoryStore) consumer() consume.Store {
 	return consume.Store{
-		Consumer: "debits", Logger: slog.New(slog.DiscardHandler), SuspectTurn: make(chan struct{}, 1),
+		Consumer: "debits", Logger: slog.New(slog.DiscardHandler),
 		CanReplay: func(context.Context, consume.Message, time.Duration) (bool, error) { return true, nil },
 		NewTask: func(m consume.Message, _ consume.Supervisor) consume.Task {
 			return func(context.Context) consume.Attempt { return s.attempt(m.Key) }

@@ -9,6 +9,14 @@ import (
 
 const BrokerShutdownTimeout = brokerShutdownTimeout
 
+// MoveSuspectTurnIntoBubble lets virtual time pass while one consumer's suspect waits for another's.
+// The test must not be parallel.
+func MoveSuspectTurnIntoBubble(t *testing.T) {
+	original := processSuspectTurn
+	processSuspectTurn = make(semaphore, 1)
+	t.Cleanup(func() { processSuspectTurn = original })
+}
+
 // RunWithoutLeaks is like Run, and checks that the loop has no pending message afterwards.
 func RunWithoutLeaks(ctx context.Context, t *testing.T, s Store, source Source, options ...RunOption) error {
 	config, err := newRunConfig(options)

@@ -20,20 +20,18 @@ var errInjected = errors.New("injected failure")
 // runFixture runs the loop in virtual time, on a store whose attempts follow a script.
 type runFixture struct {
 	*sourcetest.Broker
-	t           *testing.T
-	suspectTurn chan struct{}
-	logger      *slog.Logger
-	cancel      context.CancelFunc
-	done        chan struct{}
-	err         error
+	t      *testing.T
+	logger *slog.Logger
+	cancel context.CancelFunc
+	done   chan struct{}
+	err    error
 }
 
 // attemptScript returns the result of attempt n. Attempts are numbered from 1 for each delivery.
 type attemptScript func(ctx context.Context, key string, n int) Attempt
 
 func newRunFixture(t *testing.T) *runFixture {
-	return &runFixture{Broker: sourcetest.New(t), t: t, suspectTurn: make(chan struct{}, 1),
-		logger: slog.New(slog.DiscardHandler)}
+	return &runFixture{Broker: sourcetest.New(t), t: t, logger: slog.New(slog.DiscardHandler)}
 }
 
 func withRunFixture(t *testing.T, test func(*testing.T, *runFixture)) {
@@ -56,7 +54,7 @@ func (f *runFixture) start(script attemptScript, options ...RunOption) {
 }
 
 func (f *runFixture) startWith(newTask func(Message, Supervisor) Task, options ...RunOption) {
-	s := Store{Consumer: "payments", Logger: f.logger, NewTask: newTask, SuspectTurn: f.suspectTurn}
+	s := Store{Consumer: "payments", Logger: f.logger, NewTask: newTask}
 	ctx, cancel := context.WithCancel(context.Background())
 	f.cancel, f.done = cancel, make(chan struct{})
 	go func() {

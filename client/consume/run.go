@@ -98,7 +98,7 @@ func newRunner(s Store, config runConfig) *runner {
 		breaker:         newBreaker(config.maxOpen(s.ExplicitAttemptLimit), log),
 		pending:         newPendingSet(config),
 		pool:            newGoroutinePool(config.concurrency),
-		handlers:        newHandlerSlots(config.concurrency, s.SuspectTurn),
+		handlers:        newHandlerSlots(config.concurrency),
 		retrySlots:      make(semaphore, (config.concurrency+1)/2),
 		settleSlots:     make(semaphore, brokerCalls),
 		deadLetterSlots: make(semaphore, brokerCalls),

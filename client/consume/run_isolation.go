@@ -1,7 +1,6 @@
 package consume
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -72,8 +71,11 @@ func (s *supervisor) Admit(h History) error {
 
 // handlerSlots limits the number of attempts that run at once. A suspect takes all slots.
 type handlerSlots struct {
-	slots       *weighted.Weighted // first come, first served, so no handler overtakes a suspect
-	size        int64
+	slots *weighted.Weighted // first come, first served, so no handler overtakes a suspect
+	size  int64
+	// suspectTurn lets only one of this consumer's suspects wait for processSuspectTurn, so that the
+	// consumers alternate. It also keeps a single consumer from ever blocking on that global channel,
+	// which would stop the clock of testing/synctest.
 	suspectTurn semaphore
 	// waitingSince is when the suspects' first unsuccessful wait began, or zero. They share it, so
 	// that a handler that hangs delays the worker once and not for each of them. suspectTurn guards
@@ -81,9 +83,9 @@ type handlerSlots struct {
 	waitingSince time.Time
 }
 
-func newHandlerSlots(concurrency int, suspectTurn semaphore) *handlerSlots {
+func newHandlerSlots(concurrency int) *handlerSlots {
 	size := int64(concurrency)
-	return &handlerSlots{slots: weighted.NewWeighted(size), size: size, suspectTurn: cmp.Or(suspectTurn, processSuspectTurn)}
+	return &handlerSlots{slots: weighted.NewWeighted(size), size: size, suspectTurn: make(semaphore, 1)}
 }
 
 // acquire takes the slots for the next attempt of s, unless s is interrupted.
@@ -101,7 +103,7 @@ func (h *handlerSlots) acquire(s *supervisor) bool {
 }
 
 func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) bool {
-	if !s.runner.acquire(s.pendingMessage, h.suspectTurn) {
+	if !h.takeTurn(s) {
 		return false
 	}
 	if h.waitingSince.IsZero() {
@@ -117,7 +119,7 @@ func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) boo
 	case alone:
 		h.shareAfter(s, aloneFactor*s.suspicion.patience)
 	case h.slots.Acquire(ctx, 1) != nil:
-		h.suspectTurn.release()
+		h.endTurn()
 		return false
 	default:
 		s.runner.log.Warn("other handlers did not finish in time; a suspect message runs next to them",
@@ -125,6 +127,23 @@ func (h *handlerSlots) acquireForSuspect(ctx context.Context, s *supervisor) boo
 	}
 	s.suspicion.patience, s.suspicion.hasTurn, s.suspicion.alone = 0, true, alone
 	return true
+}
+
+// takeTurn waits until no other suspect in the process is running, unless s is interrupted.
+func (h *handlerSlots) takeTurn(s *supervisor) bool {
+	if !s.runner.acquire(s.pendingMessage, h.suspectTurn) {
+		return false
+	}
+	if !s.runner.acquire(s.pendingMessage, processSuspectTurn) {
+		h.suspectTurn.release()
+		return false
+	}
+	return true
+}
+
+func (h *handlerSlots) endTurn() {
+	processSuspectTurn.release()
+	h.suspectTurn.release()
 }
 
 // shareAfter keeps a suspect that hangs from stopping the worker. The suspect keeps its turn, so no
@@ -144,7 +163,7 @@ func (h *handlerSlots) release(s *supervisor) {
 		h.slots.Release(1)
 	}
 	if s.suspicion.hasTurn {
-		h.suspectTurn.release()
+		h.endTurn()
 	}
 	s.suspicion.hasTurn, s.suspicion.alone = false, false
 }

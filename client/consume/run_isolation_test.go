@@ -99,18 +99,38 @@ func TestOneSuspectRunsAtATimeAcrossConsumers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := &suspectScript{lost: 1, alone: map[string]bool{},
 			work: takeByPrefix(map[string]time.Duration{"suspect-a": time.Second, "suspect-b": time.Second})}
-		turn := make(chan struct{}, 1)
+		MoveSuspectTurnIntoBubble(t)
 		var fixtures []*runFixture
 		for _, prefix := range []string{"suspect-a", "suspect-b"} {
 			f := newRunFixture(t)
 			f.Publish(prefix, 3, Envelope{})
-			f.suspectTurn = turn
 			f.startWith(x.newTask)
 			fixtures = append(fixtures, f)
 		}
 		time.Sleep(7 * time.Second)
 		require.False(t, slices.ContainsFunc(fixtures, func(f *runFixture) bool { return f.stop() != nil || !f.Empty() }))
 		require.NotContains(t, fmt.Sprint(x.started()), "false")
+	})
+}
+
+func TestSuspectThatIsTakenBackWhileItWaitsForAnotherConsumerLeavesItsTurn(t *testing.T) {
+	withRunFixture(t, func(t *testing.T, f *runFixture) {
+		MoveSuspectTurnIntoBubble(t)
+		x := &suspectScript{lost: 1, alone: map[string]bool{},
+			work: takeByPrefix(map[string]time.Duration{"suspect-slow": time.Minute})}
+		other := newRunFixture(t)
+		other.Publish("suspect-slow", 1, Envelope{})
+		other.startWith(x.newTask)
+		defer func() { require.NoError(t, other.stop()) }()
+
+		f.Publish("suspect", 1, Envelope{})
+		f.startWith(x.newTask)
+		f.Rebalance()
+		f.advance(time.Second)
+		require.Len(t, f.Keys("release"), 1)
+		require.Empty(t, f.Keys("ack"))
+		f.advance(time.Minute)
+		require.True(t, f.Empty())
 	})
 }
 

@@ -34,10 +34,6 @@ type Store struct {
 	// letter is. So if age exceeds the retention, look up the record, and return true if there is
 	// one that cannot expire before the attempt.
 	CanReplay func(ctx context.Context, m Message, age time.Duration) (bool, error)
-	// SuspectTurn is nil, except in tests that use testing/synctest. Only one message in a process
-	// runs alone at a time, and virtual time cannot wait for the channel that ensures this. Such a
-	// test supplies its own, with a capacity of 1.
-	SuspectTurn chan struct{}
 }
 
 func (s *Store) check(ctx context.Context) error {

@@ -175,14 +175,14 @@ func TestBeginThatWasNeverQueuedSendsNothing(t *testing.T) {
 				f := newFakeCluster(t, 1)
 				c := f.open()
 				if isRegistered {
-					require.NoError(t, err1(c.Increment(testCtx(t), "n", 1)))
+					require.NoError(t, errOf(c.Increment(testCtx(t), "n", 1)))
 				}
 				cancelled, cancel := context.WithCancel(t.Context())
 				cancel()
 				_, _, err := c.Consumer("payments").Begin(cancelled, payment)
 				require.Equal(t, NotApplied, OutcomeOf(err))
 
-				require.NoError(t, err1(c.Increment(testCtx(t), "n", 1)))
+				require.NoError(t, errOf(c.Increment(testCtx(t), "n", 1)))
 				require.NoError(t, c.Close(testCtx(t)))
 				require.Empty(t, f.Requests(func(r *kvoncev1.Request) bool { return r.GetCancel() != nil }))
 			})

@@ -3,11 +3,13 @@ package client
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
+	"github.com/kvonce/kvonce/internal/testkit/queueaction"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -48,5 +50,44 @@ func TestEveryCodeIsATxnFailureUnlessListed(t *testing.T) {
 		}
 		assert.True(t, isTxnFailure(err), "the attempt limit does not apply to %s; add it to isTxnFailure "+
 			"if a handler's transaction or result can cause it, and to notTxnFailures otherwise", code)
+	}
+}
+
+// actionRecorder is a Delivery that records which action was requested.
+type actionRecorder struct{ action string }
+
+func (r *actionRecorder) Ack() error                { return r.record(queueaction.Ack) }
+func (r *actionRecorder) Retry(time.Duration) error { return r.record(queueaction.Retry) }
+func (r *actionRecorder) DeadLetter(error) error    { return r.record(queueaction.DeadLetter) }
+
+func (r *actionRecorder) record(action string) error {
+	r.action = action
+	return nil
+}
+
+// queueActionAfter returns what Consumer.Handle tells a queue after the response to an inbox call.
+func queueActionAfter(t *testing.T, op string, response *kvoncev1.Response) string {
+	r := &inboxResponse{Response: response}
+	err := r.failure(op, &Message{})
+	if response.GetCode() != kvoncev1.Code_OK {
+		err = convert.Error(op, "", response, convert.Outcome(response.GetOutcome()))
+	}
+	d := disposition{action: actionFor(err)}
+	switch status := r.result().GetStatus(); {
+	case err == nil && status == kvoncev1.InboxResult_GRANTED:
+		return queueaction.None
+	case err == nil && status == kvoncev1.InboxResult_ABANDONED:
+		d = (&Consumer{}).newTask(Message{}).afterRelease(&attemptFailure{action: actionWait}, NotApplied, r, nil)
+	}
+	var queue actionRecorder
+	require.NoError(t, d.reportTo(&queue))
+	return queue.action
+}
+
+func TestHandleChoosesTheSpecifiedQueueAction(t *testing.T) {
+	for _, call := range queueaction.Calls {
+		for _, c := range queueaction.Cases(call) {
+			require.Equal(t, c.Action, queueActionAfter(t, call, c.Response), "%s: %v", call, c.Response)
+		}
 	}
 }

@@ -142,7 +142,7 @@ func TestCompareAndSwapFailureIsReportedByWaitAndCancel(t *testing.T) {
 		require.Equal(t, NotApplied, OutcomeOf(err))
 		require.False(t, r.Succeeded)
 	}
-	require.ErrorIs(t, err1(waited.Wait(testCtx(t))), ErrCompareFailed)
+	require.ErrorIs(t, errOf(waited.Wait(testCtx(t))), ErrCompareFailed)
 }
 
 // Ranges are read page by page, until the end of the range or until the caller stops.

@@ -49,12 +49,12 @@ func (n denyingNode) open(t *testing.T, options ...Option) *Client {
 
 func TestQueriesReportWhyAuthenticationFailed(t *testing.T) {
 	c := denyingNode{status.Error(codes.Unauthenticated, "the token has expired")}.open(t)
-	for _, err := range []error{err1(c.Settings(testCtx(t))), err1(c.Snapshot(testCtx(t))), err1(c.Status(testCtx(t), DefaultEndpoints[0]))} {
+	for _, err := range []error{errOf(c.Settings(testCtx(t))), errOf(c.Snapshot(testCtx(t))), errOf(c.Status(testCtx(t), DefaultEndpoints[0]))} {
 		require.ErrorIs(t, err, ErrUnauthenticated)
 		require.ErrorContains(t, err, "UNAUTHENTICATED: the token has expired")
 	}
 	c = denyingNode{status.Error(codes.PermissionDenied, "scripted")}.open(t)
-	require.ErrorIs(t, err1(c.Status(testCtx(t), DefaultEndpoints[0])), ErrNotAllowed)
+	require.ErrorIs(t, errOf(c.Status(testCtx(t), DefaultEndpoints[0])), ErrNotAllowed)
 }
 
 func TestReadsAndWritesReportWhyAuthenticationFailed(t *testing.T) {
@@ -62,7 +62,7 @@ func TestReadsAndWritesReportWhyAuthenticationFailed(t *testing.T) {
 	registered := f.open(WithEagerRegistration())
 	f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.Reject(kvoncev1.Code_UNAUTHENTICATED) })
 	for _, c := range []*Client{registered, f.open()} {
-		for _, err := range []error{err1(c.Get(testCtx(t), "k")), err1(c.Put(testCtx(t), "k", nil))} {
+		for _, err := range []error{errOf(c.Get(testCtx(t), "k")), errOf(c.Put(testCtx(t), "k", nil))} {
 			require.ErrorIs(t, err, ErrUnauthenticated)
 			require.ErrorContains(t, err, "refused by the script")
 		}
@@ -85,7 +85,7 @@ func TestHandshakeReportsCauseWhenStreamClosesEarly(t *testing.T) {
 func TestTokenWithoutTLSFailsBeforeTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := denyingNode{}.open(t, WithEndpoints("192.0.2.1:4101"), WithToken("kvonce_A"))
-		for _, err := range []error{err1(c.Put(testCtx(t), "k", nil)), err1(c.Settings(testCtx(t)))} {
+		for _, err := range []error{errOf(c.Put(testCtx(t), "k", nil)), errOf(c.Settings(testCtx(t)))} {
 			require.ErrorContains(t, err, "192.0.2.1:4101: cannot send a token to a remote host without TLS")
 			require.NotErrorIs(t, err, context.DeadlineExceeded)
 			require.Equal(t, NotApplied, OutcomeOf(err))
@@ -96,9 +96,9 @@ func TestTokenWithoutTLSFailsBeforeTheDeadline(t *testing.T) {
 func TestTokenFileErrorsAreDescriptive(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	c := denyingNode{}.open(t, WithTokenFile(path))
-	require.ErrorContains(t, err1(c.Settings(testCtx(t))), "UNAUTHENTICATED: cannot read the token file: open "+path)
+	require.ErrorContains(t, errOf(c.Settings(testCtx(t))), "UNAUTHENTICATED: cannot read the token file: open "+path)
 	require.NoError(t, os.WriteFile(path, []byte("user root\ntoken kvonce_A"), 0o600))
-	err := err1(c.Settings(testCtx(t)))
+	err := errOf(c.Settings(testCtx(t)))
 	require.ErrorContains(t, err, "UNAUTHENTICATED: malformed token")
 	require.NotContains(t, err.Error(), "kvonce_A")
 }

@@ -186,7 +186,7 @@ func TestG10CloseOfAnExpiredClientKeepsItsJournal(t *testing.T) {
 		return fake.Serve
 	})
 	c := f.open(WithJournal(path))
-	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
+	f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "a")) })
 	id := c.ClientID()
 	f.Registry.Expire()
 	go func() { _ = put(testCtx(t), c, "k") }() // This write makes the client notice that it has expired.

@@ -77,9 +77,9 @@ func TestG10JournalFollowsARestoredCluster(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 1, n)
 	f.SetScript(fake.Writes(fake.Always(fake.LoseResponse)))
-	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "ran")) })
+	f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "ran")) })
 	f.SetScript(fake.Writes(fake.Always(fake.Ignore)))
-	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "in flight")) })
+	f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "in flight")) })
 	crash(t, c)
 	f.SetScript(nil)
 	f.Registry.RestoreAs(successor)
@@ -125,7 +125,7 @@ func TestG10AbandonedWritesAreNotResentToARestoredCluster(t *testing.T) {
 			a.Until = late
 			return a
 		}))
-		f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
+		f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "a")) })
 		close(late)
 		synctest.Wait()
 		f.Registry.RestoreAs(successor)

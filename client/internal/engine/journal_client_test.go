@@ -127,7 +127,7 @@ func TestJournalResolvesInFlightWritesAfterCrash(t *testing.T) {
 			f, path := newFakeCluster(t, 1), journalPath(t)
 			f.SetScript(fake.Writes(fake.Always(a)))
 			c := f.open(WithJournal(path))
-			f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
+			f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "a")) })
 			id := c.ClientID()
 			crash(t, c)
 
@@ -155,12 +155,12 @@ func TestCrashDuringRegistrationDoesNotLeakAClient(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	f.SetScript(func(_ *fake.Node, r *kvoncev1.Request) fake.Action { return fake.LoseResponse })
 	c := f.open(WithJournal(path))
-	err := f.interruptAt(isRegister, func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
+	err := f.interruptAt(isRegister, func(ctx context.Context) error { return errOf(incr(ctx, c, "a")) })
 	require.Equal(t, NotApplied, OutcomeOf(err))
 	require.Eventually(t, func() bool { return len(f.Registry.View().Clients) == 1 }, testTimeout, time.Millisecond)
 	crash(t, c)
 	f.SetScript(nil)
-	require.NoError(t, err1(incr(testCtx(t), f.open(WithJournal(path)), "a")))
+	require.NoError(t, errOf(incr(testCtx(t), f.open(WithJournal(path)), "a")))
 	require.Len(t, f.Registry.View().Clients, 1)
 }
 
@@ -175,7 +175,7 @@ func TestCloseLeavesUnresolvedWritesToTheNextProcess(t *testing.T) {
 		return fake.Serve
 	})
 	c := f.open(WithJournal(path))
-	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
+	f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "a")) })
 	var unresolved *UnresolvedError
 	require.ErrorAs(t, c.Close(within(t, 50*time.Millisecond)), &unresolved)
 	require.Empty(t, f.Registry.View().Closes)
@@ -200,7 +200,7 @@ func TestG10JournalResolvesWritesOfExpiredClient(t *testing.T) {
 	})
 	c := f.open(WithJournal(path))
 	for _, key := range []string{"ran", "lost"} {
-		f.interrupt(func(ctx context.Context) error { return err1(c.Labeled(key).Increment(ctx, key, 1)) })
+		f.interrupt(func(ctx context.Context) error { return errOf(c.Labeled(key).Increment(ctx, key, 1)) })
 	}
 	old := c.ClientID()
 	crash(t, c)
@@ -226,7 +226,7 @@ func TestG8LabeledWriteOfUnknownClientNeverRunsAgain(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	f.SetScript(fake.Writes(fake.Always(fake.LoseResponse)))
 	c := f.open(WithJournal(path))
-	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
+	f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "a")) })
 	crash(t, c)
 	f.SetScript(nil)
 	f.Registry.Wipe()
@@ -258,7 +258,7 @@ func TestOutdatedJournalRejectsAllWrites(t *testing.T) {
 				}
 				return fake.Serve
 			})
-			f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "b")) })
+			f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "b")) })
 			_, err = incr(testCtx(t), c, "c")
 			require.NoError(t, err)
 			crash(t, c)
@@ -305,7 +305,7 @@ func TestJournalIsRejectedByAnotherCluster(t *testing.T) {
 	_, err := incr(testCtx(t), c, "done")
 	require.NoError(t, err)
 	f.SetScript(fake.Writes(fake.Always(fake.LoseResponse)))
-	f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "in flight")) })
+	f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "in flight")) })
 	crash(t, c)
 
 	c = other.open(WithJournal(path))
@@ -315,7 +315,7 @@ func TestJournalIsRejectedByAnotherCluster(t *testing.T) {
 	_, err = incr(testCtx(t), c, "new")
 	require.ErrorIs(t, err, ErrWrongCluster)
 	require.Equal(t, NotApplied, OutcomeOf(err))
-	requireUnknown(t, func(ctx context.Context) error { return err1(incr(ctx, c, "in flight")) })
+	requireUnknown(t, func(ctx context.Context) error { return errOf(incr(ctx, c, "in flight")) })
 	crash(t, c)
 	require.Empty(t, other.Registry.View().Keys)
 

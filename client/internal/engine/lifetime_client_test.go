@@ -26,7 +26,7 @@ func TestLockContextDetectsExpiryAfterProcessPause(t *testing.T) {
 		require.NoError(t, err)
 		f.Stop()
 		<-time.After(time.Second)
-		testclient.OwnerOf(l).MarkOwner().StopTimer()
+		testclient.DriverOf(l).MarkOwner().StopTimer()
 		<-time.After(time.Until(l.ValidUntil()) - time.Millisecond)
 		require.NoError(t, context.Cause(l.Context()))
 		<-time.After(time.Millisecond)

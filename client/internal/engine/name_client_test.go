@@ -23,15 +23,15 @@ func TestPendingRegistrationSurvivesANameChange(t *testing.T) {
 			f, journal := newFakeCluster(t, 1), WithJournal(journalPath(t))
 			f.SetScript(func(*fake.Node, *kvoncev1.Request) fake.Action { return fake.LoseResponse })
 			c := f.open(append(tc.before, journal)...)
-			require.Error(t, f.interruptAt(isRegister, func(ctx context.Context) error { return err1(incr(ctx, c, "a")) }))
+			require.Error(t, f.interruptAt(isRegister, func(ctx context.Context) error { return errOf(incr(ctx, c, "a")) }))
 			require.Eventually(t, func() bool { return len(f.Registry.View().Clients) == 1 }, testTimeout, time.Millisecond)
 			crash(t, c)
 			f.SetScript(nil)
 			// The last process resumes a completed registration, again under another name.
 			for _, options := range [][]Option{tc.after, tc.before} {
 				c = f.open(append(options, journal)...)
-				require.NoError(t, err1(incr(testCtx(t), c, "a")))
-				require.NoError(t, err1(c.Increment(testCtx(t), "other", 1)))
+				require.NoError(t, errOf(incr(testCtx(t), c, "a")))
+				require.NoError(t, errOf(c.Increment(testCtx(t), "other", 1)))
 				crash(t, c)
 			}
 			require.Equal(t, "1", string(f.Registry.View().Keys["n"]))

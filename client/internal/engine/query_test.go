@@ -83,7 +83,7 @@ func TestDenialIsFinalOnlyAfterAllNodesWereTried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 1).open()
 		query := func(responses ...codes.Code) error {
-			return err1(testclient.DriverOf(c).FirstSuccess(testCtx(t), func(yield func(int, error) bool) {
+			return errOf(testclient.DriverOf(c).FirstSuccess(testCtx(t), func(yield func(int, error) bool) {
 				for i, code := range responses {
 					if !yield(i, status.Error(code, "scripted")) {
 						return

@@ -37,7 +37,7 @@ func TestRecallWaitsForAWriteWhoseCallerHasLeft(t *testing.T) {
 		f, late := newFakeCluster(t, 1), make(chan struct{})
 		f.SetScript(fake.Writes(fake.Always(fake.Action{Apply: true, Until: late})))
 		c := f.open(WithJournal(journalPath(t)))
-		f.interrupt(func(ctx context.Context) error { return err1(incr(ctx, c, "a")) })
+		f.interrupt(func(ctx context.Context) error { return errOf(incr(ctx, c, "a")) })
 		testclient.RequireRecallUnknown(within(t, 10*time.Millisecond), t, c, "a", context.DeadlineExceeded)
 		close(late)
 		r, err := testclient.RecallUsed(testCtx(t), t, c, "a")
@@ -69,13 +69,13 @@ func TestRecallReportsAnOutcomeWithoutAResponse(t *testing.T) {
 // A tombstone records that a transaction ran, but not which of its branches.
 func TestG4ConditionalWriteWithoutAResponseIsNotReportedAsApplied(t *testing.T) {
 	swap := func(ctx context.Context, c *Client) error {
-		return err1(c.Labeled("a").CompareAndSwap(ctx, Exists("k"), nil))
+		return errOf(c.Labeled("a").CompareAndSwap(ctx, Exists("k"), nil))
 	}
-	refresh := func(ctx context.Context, c *Client) error { return err1(c.Labeled("a").Refresh(ctx, "k", time.Hour)) }
+	refresh := func(ctx context.Context, c *Client) error { return errOf(c.Labeled("a").Refresh(ctx, "k", time.Hour)) }
 	debit := func(ctx context.Context, c *Client) error {
-		return err1(c.Labeled("a").Txn().If(Number("n").Greater(0)).Then(OpIncrement("n", -1)).Commit(ctx))
+		return errOf(c.Labeled("a").Txn().If(Number("n").Greater(0)).Then(OpIncrement("n", -1)).Commit(ctx))
 	}
-	recall := func(ctx context.Context, c *Client) error { return err1(testclient.RecallUsed(ctx, t, c, "a")) }
+	recall := func(ctx context.Context, c *Client) error { return errOf(testclient.RecallUsed(ctx, t, c, "a")) }
 	for _, calls := range [][2]func(context.Context, *Client) error{
 		{swap, swap}, {swap, recall}, {refresh, refresh}, {refresh, recall}, {debit, recall},
 	} {
@@ -102,7 +102,7 @@ func TestRecallReportsAnOrphanedWriteAsUnknown(t *testing.T) {
 func TestRecallReportsAWriteThatARestoreMayHaveLostAsUnknown(t *testing.T) {
 	f, path := newFakeCluster(t, 1), journalPath(t)
 	c := f.open(WithJournal(path))
-	require.NoError(t, err1(incr(testCtx(t), c, "a")))
+	require.NoError(t, errOf(incr(testCtx(t), c, "a")))
 	require.NoError(t, c.Close(testCtx(t)))
 	f.Registry.RestoreAs(successor)
 	f.Registry.Last.LastIndex = 1 // restored from an old backup
@@ -117,7 +117,7 @@ func TestRecallRejectsAnotherCluster(t *testing.T) {
 		f, other, path := newFakeCluster(t, 1), newFakeCluster(t, 1), journalPath(t)
 		other.Registry.ClusterID = []byte(successor)
 		c := f.open(WithJournal(path))
-		require.NoError(t, err1(incr(testCtx(t), c, "a")))
+		require.NoError(t, errOf(incr(testCtx(t), c, "a")))
 		crash(t, c)
 		c = other.open(WithJournal(path))
 		testclient.RequireRecallUnknown(testCtx(t), t, c, "a", ErrWrongCluster)
@@ -130,9 +130,9 @@ func TestRecallDoesNotTrustAnOutdatedJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, path, old := newFakeCluster(t, 1), journalPath(t), journalPath(t)
 		c := f.open(WithJournal(path))
-		require.NoError(t, err1(incr(testCtx(t), c, "a")))
+		require.NoError(t, errOf(incr(testCtx(t), c, "a")))
 		copyFile(t, path, old)
-		require.NoError(t, err1(incr(testCtx(t), c, "b")))
+		require.NoError(t, errOf(incr(testCtx(t), c, "b")))
 		crash(t, c)
 
 		late := make(chan struct{})
@@ -158,9 +158,9 @@ func TestOutdatedJournalIsDetectedAfterACrashDuringItsProbe(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, path, old := newFakeCluster(t, 1), journalPath(t), journalPath(t)
 				c := f.open(WithJournal(path))
-				require.NoError(t, err1(incr(testCtx(t), c, "a")))
+				require.NoError(t, errOf(incr(testCtx(t), c, "a")))
 				copyFile(t, path, old)
-				require.NoError(t, err1(incr(testCtx(t), c, "b")))
+				require.NoError(t, errOf(incr(testCtx(t), c, "b")))
 				crash(t, c)
 
 				late := make(chan struct{})
@@ -189,7 +189,7 @@ func TestCurrentJournalResumesPromptlyAfterACrashDuringItsProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, path := newFakeCluster(t, 1), journalPath(t)
 		c := f.open(WithJournal(path))
-		require.NoError(t, err1(incr(testCtx(t), c, "a")))
+		require.NoError(t, errOf(incr(testCtx(t), c, "a")))
 		crash(t, c)
 
 		late := make(chan struct{})
@@ -225,7 +225,7 @@ func TestRecallNeverReportsAnErrorAsAnUnusedLabel(t *testing.T) {
 func TestRecallOfAnUnusedLabelWaitsForNeitherDiskNorCluster(t *testing.T) {
 	f := newFakeCluster(t, 1)
 	c := f.open(WithJournal(journalPath(t)))
-	require.NoError(t, err1(incr(testCtx(t), c, "a")))
+	require.NoError(t, errOf(incr(testCtx(t), c, "a")))
 	f.Nodes[0].Stop()
 	defer crash(t, c)
 	stalled := make(chan struct{})

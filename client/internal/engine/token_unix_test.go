@@ -18,7 +18,7 @@ func requireToken(t *testing.T, want string, option Option) {
 	t.Helper()
 	var c engine.Config
 	option(&c)
-	require.NoError(t, err1(c.Token()), "Open reads the token first")
+	require.NoError(t, errOf(c.Token()), "Open reads the token first")
 	token, err := c.Token()
 	require.NoError(t, err)
 	require.Equal(t, want, token)

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/internal/testclient"
 )
 
 // Unlike the tests that use shareBatch, these leave the combiner as an application gets it.
@@ -32,7 +31,7 @@ func (o overlappingHandles) run(t *testing.T) (spy *batchSpy) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		var c *Consumer
 		c, spy = f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		f.stopServing()
 		var calls sync.WaitGroup
 		release, results := make(chan struct{}), make([]*handled, o.calls)

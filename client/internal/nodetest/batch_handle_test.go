@@ -60,10 +60,10 @@ func TestHandleSharesBatchesOnlyAmongManyIndependentCallers(t *testing.T) {
 		{50, []Option{WithMaxUnresolved(1)}, false}, {50, []Option{WithTracerProvider(noop.NewTracerProvider())}, false},
 	} {
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
-			c, spy := f.spiedConsumer(test.options...)
-			defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+			_, spy := f.spiedConsumer(test.options...)
+			defer spy.stopClient()
 			var decisions atomic.Int64
-			b := sharedBatch{consumer: testclient.ClientOf(c).Consumer("c", WithoutLease(), WithObserver(func(Decision) { decisions.Add(1) }))}
+			b := sharedBatch{consumer: spy.client.Consumer("c", WithoutLease(), WithObserver(func(Decision) { decisions.Add(1) }))}
 			testclient.LookBusy(b.consumer, testclient.Busy{Lingers: true})
 			f.stopServing() // so that all calls overlap
 			results := map[string]*handled{}
@@ -149,7 +149,7 @@ func TestCallThatLeavesAnUnsentBatchIsNeverApplied(t *testing.T) {
 func TestCallThatLeavesASentBatchDoesNotMakeTheOthersDuplicates(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		spy.edit.Store(new(func(*kvoncev1.Response) { time.Sleep(2 * grace.Period) }))
 		ctx, cancel := context.WithCancelCause(t.Context())
 		b := shareBatch(c)
@@ -166,7 +166,7 @@ func TestCallThatLeavesASentBatchDoesNotMakeTheOthersDuplicates(t *testing.T) {
 func TestSharedBatchWithALostResponseIsNeverReportedAsNotApplied(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		spy.edit.Store(new(func(r *kvoncev1.Response) {
 			r.Code, r.Result, r.Batch = kvoncev1.Code_ANSWER_GONE, nil, nil
 			_, err := f.Inbox().Pause(t.Context(), "c")
@@ -215,7 +215,7 @@ func TestHandleKeepsTheOrderOfAnEntity(t *testing.T) {
 func TestHandleSuspendsBatchesWhoseResponsesDoNotFit(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		f.store("large", strings.Repeat("x", 200<<10))
 		b := shareBatch(c)
 		for round := range 2 {
@@ -232,7 +232,7 @@ func TestHandleSuspendsBatchesWhoseResponsesDoNotFit(t *testing.T) {
 func TestHandleLeavesABacklogToTheRequestWindow(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		b := sharedBatch{consumer: c}
 		testclient.LookBusy(c, testclient.Busy{Callers: maxSingleHandles, Committing: 20_000, InFlight: 1000, Lingers: true})
 		b.handle(t.Context(), "a")
@@ -245,9 +245,9 @@ func TestHandleLeavesABacklogToTheRequestWindow(t *testing.T) {
 func TestCallThatGaveUpIsNotMovedToANewRegistration(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer(WithTTL(5 * time.Second))
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		spy.dropFirst = true
-		_, err := testclient.ClientOf(c).Put(t.Context(), "connected", nil)
+		_, err := spy.client.Put(t.Context(), "connected", nil)
 		require.NoError(t, err)
 		closed := bufconn.Listen(1)
 		require.NoError(t, closed.Close())

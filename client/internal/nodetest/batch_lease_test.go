@@ -15,25 +15,24 @@ import (
 
 	. "github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
-	"github.com/kvonce/kvonce/client/internal/testclient"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// withLeases runs a test with the consumer "c" of a spied client, which knows the cluster's feature level.
+// withLeases runs a test with the consumer "c" of a spied client.
 func withLeases(t *testing.T, test func(*testing.T, *inboxFixture, *Consumer, *batchSpy), options ...ConsumerOption) {
 	// On one CPU, a yield runs the other callers, however the operating system schedules threads.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.cluster.WaitRecords()
-		spied, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(spied)).Stop()
-		c := testclient.ClientOf(spied).Consumer("c", options...)
-		learnLevel(t, c)
+		_, spy := f.spiedConsumer()
+		defer spy.stopClient()
+		c := spy.client.Consumer("c", options...)
+		openConnection(t, c)
 		test(t, f, c, spy)
 	})
 }
 
-func learnLevel(t *testing.T, c *Consumer) {
+func openConnection(t *testing.T, c *Consumer) {
 	_, err := c.Process(t.Context(), Message{Key: "first"}, nil)
 	require.NoError(t, err)
 }
@@ -66,9 +65,9 @@ func (b *sharedBatch) begin(ctx context.Context, key string) *begun {
 	return out
 }
 
-func (b *sharedBatch) complete(ctx context.Context, g *Grant, ops ...Op) *error {
+func (b *sharedBatch) complete(ctx context.Context, g *Grant, txn *Txn) *error {
 	err := new(error)
-	b.Go(func() { _, *err = g.Complete(ctx, testclient.ClientOf(b.consumer).Txn().Then(ops...)) })
+	b.Go(func() { _, *err = g.Complete(ctx, txn) })
 	synctest.Wait()
 	return err
 }
@@ -131,30 +130,12 @@ func TestConcurrentProcessCallsShareBatches(t *testing.T) {
 	})
 }
 
-func TestCallsAreSentSinglyBelowTheSharingLevel(t *testing.T) {
-	withLeases(t, func(t *testing.T, f *inboxFixture, c *Consumer, spy *batchSpy) {
-		spy.level.Store(sharingLevel - 1)
-		learnLevel(t, c)
-		concurrently(func(key string) {
-			assert.NoError(t, handleOnce(t.Context(), c, Message{Key: key}, incrementOwnKey).err)
-			_, err := c.Process(t.Context(), Message{Key: "process " + key}, nil)
-			assert.NoError(t, err)
-		})
-		require.Zero(t, spy.batches.Load())
-
-		spy.level.Store(0)
-		learnLevel(t, c)
-		concurrently(func(key string) { handleOnce(t.Context(), c, Message{Key: "later " + key}, incrementOwnKey) })
-		require.NotZero(t, spy.begins.Load(), "after the upgrade")
-	})
-}
-
 func TestLoneLeasedHandlerWaitsForNothing(t *testing.T) {
 	withLeases(t, func(t *testing.T, f *inboxFixture, c *Consumer, spy *batchSpy) {
 		start := time.Now()
-		for key, consumer := range map[string]*Consumer{"handle": c, "run": testclient.ForRun(c)} {
-			f.requireProcessed(key, handleOnce(t.Context(), consumer, Message{Key: key}, incrementOwnKey))
-		}
+		f.requireProcessed("handle", handleOnce(t.Context(), c, Message{Key: "handle"}, incrementOwnKey))
+		require.NoError(t, f.deliver(c, incrementOwnKey))
+		require.Equal(t, "1", f.value(payment.Key))
 		require.Less(t, time.Since(start), maxLinger)
 		require.Zero(t, spy.batches.Load())
 	})
@@ -171,9 +152,9 @@ func TestBatchGrantsAMessageOnceAndFencesEachCompletion(t *testing.T) {
 		time.Sleep(time.Minute)
 		takeover := b.begin(ctx, "a")
 		b.Wait()
-		fenced := b.complete(ctx, old.grant, OpPut("a", []byte("old")))
-		failed := b.complete(ctx, other.grant, OpIncrementWithMin("b", -1, 0))
-		completed := b.complete(ctx, takeover.grant, OpPut("a", []byte("new")))
+		fenced := b.complete(ctx, old.grant, spy.client.Txn().Then(OpPut("a", []byte("old"))))
+		failed := b.complete(ctx, other.grant, spy.client.Txn().Then(OpIncrementWithMin("b", -1, 0)))
+		completed := b.complete(ctx, takeover.grant, spy.client.Txn().Then(OpPut("a", []byte("new"))))
 		b.Wait()
 		require.ErrorIs(t, *fenced, ErrFenced)
 		require.ErrorIs(t, *failed, ErrBelowMin)
@@ -225,7 +206,7 @@ func TestGrantIsReleasedIfItsCallerHasLeftTheBatch(t *testing.T) {
 				results[key] = b.begin(contexts[key], key)
 			}
 			b.Wait()
-			require.NoError(t, testclient.ClientOf(c).Close(t.Context()))
+			require.NoError(t, spy.client.Close(t.Context()))
 			for key, r := range results {
 				if contexts[key] == ctx {
 					require.Equal(t, Unknown, OutcomeOf(r.err))

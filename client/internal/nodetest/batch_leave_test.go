@@ -79,7 +79,7 @@ func TestRepeatedBeginIsNotBlockedByItsOwnLostCall(t *testing.T) {
 				client := f.connect(WithDialOptions(grpc.WithChainStreamInterceptor(outage.intercept)))
 				defer testclient.DriverOf(client).Stop()
 				c := client.Consumer("c", WithExternal(0))
-				learnLevel(t, c)
+				openConnection(t, c)
 				b := &sharedBatch{consumer: c}
 				if batched {
 					b = shareBatch(c)

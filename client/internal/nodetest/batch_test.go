@@ -21,12 +21,11 @@ import (
 
 // batchSpy counts the process requests of a client, and can replace a response to a batch.
 type batchSpy struct {
+	client           *Client
 	batches, singles atomic.Int64
 	batched          atomic.Int64 // the messages in all batches
 	// begins and completes count those calls in all batches.
 	begins, completes atomic.Int64
-	// level, unless it is 0, replaces the feature level in the results of single calls.
-	level atomic.Uint32
 	// edit is called once, with the next response that a log entry has decided for a batch.
 	edit atomic.Pointer[func(*kvoncev1.Response)]
 	// dropFirst breaks the stream in place of sending the first batch.
@@ -67,9 +66,6 @@ func (s *batchSpy) countMessages(batch *kvoncev1.ProcessBatch) {
 func (s spiedStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
 	for _, r := range m.(*kvoncev1.SessionResponse).GetResponses() {
-		if result, level := r.GetCommand().GetInbox(), s.spy.level.Load(); result != nil && level != 0 {
-			result.FeatureLevel = level
-		}
 		if r.GetBatch() != nil {
 			if edit := s.spy.edit.Swap(nil); edit != nil {
 				(*edit)(r)
@@ -79,7 +75,7 @@ func (s spiedStream) RecvMsg(m any) error {
 	return err
 }
 
-// spiedConsumer returns the consumer "c" of a new client, which the caller must shut down.
+// spiedConsumer returns the consumer "c" of a new client, which the caller must stop with the spy.
 func (f *inboxFixture) spiedConsumer(options ...Option) (*Consumer, *batchSpy) {
 	spy := &batchSpy{}
 	intercept := func(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer,
@@ -88,8 +84,11 @@ func (f *inboxFixture) spiedConsumer(options ...Option) (*Consumer, *batchSpy) {
 		s, err := open(ctx, d, cc, method, o...)
 		return spiedStream{s, spy, cancel}, err
 	}
-	return f.connect(append(options, WithDialOptions(grpc.WithChainStreamInterceptor(intercept)))...).Consumer("c", WithoutLease()), spy
+	spy.client = f.connect(append(options, WithDialOptions(grpc.WithChainStreamInterceptor(intercept)))...)
+	return spy.client.Consumer("c", WithoutLease()), spy
 }
+
+func (s *batchSpy) stopClient() { testclient.DriverOf(s.client).Stop() }
 
 // counting returns n messages that increment the key "count", for two entities in turn.
 func (f *inboxFixture) counting(n int) (items []BatchItem) {
@@ -138,7 +137,7 @@ func TestProcessBatchFailsMessagesSeparatelyAndKeepsEntityOrder(t *testing.T) {
 func TestProcessBatchSplitsAndResendsWhatHadNoSpace(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		f.set("client_answer_bytes", 64<<10)
 		items := f.counting(1010)
 		items[0].Result, items[500].Result, items[1009].Result = make([]byte, 40<<10), make([]byte, 40<<10), make([]byte, 70<<10)
@@ -156,7 +155,7 @@ func TestProcessBatchNeverReportsACommittedMessageAsNotApplied(t *testing.T) {
 	for _, code := range []kvoncev1.Code{kvoncev1.Code_ANSWER_GONE, kvoncev1.Code_SEQUENCE_REUSED} { // resent together, and singly
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
 			c, spy := f.spiedConsumer()
-			defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+			defer spy.stopClient()
 			spy.edit.Store(new(func(r *kvoncev1.Response) {
 				r.Code, r.Result, r.Batch = code, nil, nil
 				_, err := f.Inbox().Pause(t.Context(), "c")
@@ -180,7 +179,7 @@ func TestDeniedMessageDoesNotStallItsBatchAfterALostAttempt(t *testing.T) {
 			Grants: []*kvoncev1.Grant{{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_KEYS, Name: []byte("count")},
 				{Right: kvoncev1.Grant_WRITE, Space: kvoncev1.Grant_MESSAGES, Name: []byte("c")}}}}})
 		c, spy := f.spiedConsumer(WithToken(f.issueToken("worker", 0)))
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		spy.dropFirst = true
 		items := f.counting(4)
 		items[1].Txn.Then(OpPut("denied", nil))
@@ -193,14 +192,14 @@ func TestDeniedMessageDoesNotStallItsBatchAfterALostAttempt(t *testing.T) {
 
 func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		c, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		_, spy := f.spiedConsumer()
+		defer spy.stopClient()
 		var calls atomic.Int64
 		for round := 1; spy.batches.Load() == 0; round++ { // the scheduler decides what finishes together
 			require.Less(t, round, 50)
 			source := sourcetest.New(t)
 			source.Publish(fmt.Sprint(round, "/"), 100, Envelope{})
-			runUntilEmpty(t, testclient.ClientOf(c).Consumer("c", WithoutLease(), WithMaxAttempts(1)), source,
+			runUntilEmpty(t, spy.client.Consumer("c", WithoutLease(), WithMaxAttempts(1)), source,
 				preceded(func() { calls.Add(1) }, applying(OpIncrement("count", 1))), WithConcurrency(64))
 			require.Empty(t, source.Keys("dead"))
 			require.EqualValues(t, 100*round, calls.Load())
@@ -213,7 +212,7 @@ func TestRunCombinesHandlersAndCountsNoFailureForARejectedBatch(t *testing.T) {
 func TestProcessBatchContinuesInBatchesAfterAnOversizedResponse(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		f.set("client_answer_bytes", 64<<10)
 		items := f.counting(4)
 		items[0].Result = make([]byte, 70<<10)
@@ -225,7 +224,7 @@ func TestProcessBatchContinuesInBatchesAfterAnOversizedResponse(t *testing.T) {
 func TestProcessBatchDoesNotResendItsTailForEachMessageThatFits(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		f.set("client_answer_bytes", 64<<10)
 		f.store("large", strings.Repeat("x", 40<<10))
 		items := f.counting(30)
@@ -298,7 +297,7 @@ func TestLargeResponsesArriveOnASlowLink(t *testing.T) {
 func TestLargeBatchResponseArrivesOnASlowLink(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		c, spy := f.spiedConsumer()
-		defer testclient.DriverOf(testclient.ClientOf(c)).Stop()
+		defer spy.stopClient()
 		f.store("large", strings.Repeat("x", 80<<10)) // three values fit into one response
 		items := f.counting(3)
 		for _, item := range items {

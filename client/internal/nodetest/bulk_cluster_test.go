@@ -24,16 +24,16 @@ func TestBulkRetryLeavesMessageWhoseConflictWasRedriven(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments")
 		f.rejectAll(c, "m")
-		rejected := f.lettersOf(nameOf(c), "m")[0]
+		rejected := f.lettersOf(f.nameOf(c), "m")[0]
 		_, err := c.Process(ctx, Message{Key: "m", Body: []byte("other")}, nil)
 		require.ErrorIs(t, err, ErrConflict)
-		for _, d := range f.lettersOf(nameOf(c), "m") {
+		for _, d := range f.lettersOf(f.nameOf(c), "m") {
 			if d.Reason != reasonRejected {
 				_, err = x.Redrive(ctx, d, "m2", "r")
 				require.NoError(t, err)
 			}
 		}
-		s, err := x.RetryAll(ctx, nameOf(c), InboxFilter{}, BulkOptions{})
+		s, err := x.RetryAll(ctx, f.nameOf(c), InboxFilter{}, BulkOptions{})
 		require.NoError(t, err)
 		require.Equal(t, BulkSummary{Skipped: map[BulkSkip]uint64{BulkNotRejected: 1, BulkRedriven: 1}}, s)
 		_, err = x.Retry(ctx, rejected)
@@ -48,17 +48,17 @@ func TestBulkResolveOverridesWorkersRejectionOnlyIfStopped(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments", WithLease(shortLease))
 		resolve := func() BulkSummary {
-			s, err := x.ResolveKeysDead(ctx, nameOf(c), []MessageRef{{Key: payment.Key}}, "refunded", BulkOptions{})
+			s, err := x.ResolveKeysDead(ctx, f.nameOf(c), []MessageRef{{Key: payment.Key}}, "refunded", BulkOptions{})
 			require.NoError(t, err)
 			return s
 		}
 		f.rejectAll(c, payment.Key)
 		require.EqualValues(t, 1, resolve().Skipped[BulkNotUncertain])
-		succeeds(t)(x.Stop(ctx, nameOf(c), payment.Key, ""))
+		succeeds(t)(x.Stop(ctx, f.nameOf(c), payment.Key, ""))
 		time.Sleep(2 * shortLease)
 		require.EqualValues(t, 1, resolve().Applied)
 		require.False(t, f.record(c).Stopped)
-		require.Equal(t, reasonResolved, f.lettersOf(nameOf(c), payment.Key)[0].Reason)
+		require.Equal(t, reasonResolved, f.lettersOf(f.nameOf(c), payment.Key)[0].Reason)
 		require.EqualValues(t, 1, resolve().Skipped[BulkAlreadyDone])
 	})
 }

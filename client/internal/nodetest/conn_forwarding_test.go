@@ -255,13 +255,13 @@ func TestLockHolderDoesNotReturnToAFollowerThatFailed(t *testing.T) {
 		lock, err := n.open(WithEndpoints(tunnel, second)).Lock(testCtx(t), "lock")
 		require.NoError(t, err)
 		time.Sleep(3 * time.Second) // The lock's watch starts, and learns the leader's address.
-		first, _ := testclient.OwnerOf(lock).Connection()
+		first, _ := testclient.DriverOf(lock).Connection()
 		require.Equal(t, tunnel, first)
 
 		cluster.Isolate(followers[0])
 		var next string
 		require.Eventually(t, func() bool {
-			next, _ = testclient.OwnerOf(lock).Connection()
+			next, _ = testclient.DriverOf(lock).Connection()
 			return next != "" && next != first
 		}, time.Minute, 10*time.Millisecond)
 		require.Equal(t, second, next)

@@ -40,9 +40,9 @@ func (n *clientNetwork) slowNames(cluster *memcluster.Cluster, delay time.Durati
 var callsOfEachKind = map[string]func(context.Context, *Client) error{
 	"write": func(ctx context.Context, c *Client) error { return put(ctx, c, "k") },
 	"watch": listConsistently,
-	"query": func(ctx context.Context, c *Client) error { return err1(c.Settings(ctx)) },
+	"query": func(ctx context.Context, c *Client) error { return errOf(c.Settings(ctx)) },
 	"status": func(ctx context.Context, c *Client) error {
-		return err1(c.Status(ctx, testclient.DriverOf(c).Config().Endpoints[0]))
+		return errOf(c.Status(ctx, testclient.DriverOf(c).Config().Endpoints[0]))
 	},
 	"backup": func(ctx context.Context, c *Client) error {
 		backup, err := c.Snapshot(ctx)
@@ -50,7 +50,7 @@ var callsOfEachKind = map[string]func(context.Context, *Client) error{
 			return err
 		}
 		defer backup.Close()
-		return err1(io.Copy(io.Discard, backup))
+		return errOf(io.Copy(io.Discard, backup))
 	},
 }
 

@@ -20,7 +20,6 @@ const (
 	reasonRejected       = "rejected"
 	reasonResolved       = "resolved"
 	renewalAfterDeadline = time.Minute
-	sharingLevel         = 8
 	stalledReadAfter     = time.Second
 	watchedPredecessors  = 8
 )

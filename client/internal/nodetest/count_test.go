@@ -30,7 +30,6 @@ func TestCountOnlyCountsLiveKeysInOnePage(t *testing.T) {
 	})
 }
 
-// A node that ignores CountOnly returns such pages.
 func TestPagesWithKeysHaveTheirCount(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.commit(OpPut("a", nil), OpPut("b", nil), OpPut("c", nil))

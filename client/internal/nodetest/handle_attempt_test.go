@@ -4,19 +4,23 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	. "github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/testclient"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-var quickRetries = WithBackoff(time.Millisecond, time.Millisecond)
+var (
+	quickRetries = WithBackoff(time.Millisecond, time.Millisecond)
+	// lateRetries lets a test see the state after a message's first failure.
+	lateRetries = WithBackoff(time.Hour, time.Hour)
+)
 
 func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 	t.Parallel()
@@ -24,9 +28,9 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 		exhaust := func(mode string) {
 			runs := 0
 			h := preceded(func() { runs++ }, returning(NotSent(errBankDown)))
-			d := f.finish(f.runTask(mode, append(allModes[mode], quickRetries)...), h)
-			require.Equal(t, consume.ActionDeadLetter, d.Action, mode)
-			require.ErrorIs(t, d.Err, errBankDown)
+			reason := f.deliver(f.Consumer(mode, append(allModes[mode], quickRetries)...), h)
+			require.ErrorIs(t, reason, ErrAttemptsExhausted, mode)
+			require.ErrorIs(t, reason, errBankDown)
 			require.Equal(t, DefaultMaxAttempts, runs, mode)
 		}
 		readmit := func(mode string) {
@@ -40,7 +44,7 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 			readmit(mode)
 			exhaust(mode)
 			readmit(mode)
-			require.NoError(t, f.finish(f.runTask(mode, options...), applying(OpIncrement(mode, 1))).Err)
+			require.NoError(t, f.deliver(f.Consumer(mode, options...), applying(OpIncrement(mode, 1))))
 			require.Equal(t, "1", f.value(mode))
 		}
 	})
@@ -48,13 +52,19 @@ func TestTaskCanBeRetriedAfterExhaustingItsAttempts(t *testing.T) {
 
 func TestTaskFailureCountSurvivesARestart(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		for _, want := range []consume.Action{consume.ActionRetry, consume.ActionDeadLetter} {
-			require.Equal(t, want, f.runTask("c", WithMaxAttempts(2)).attempt(t.Context(), returning(errBankDown)).Action)
-			f.cluster.SnapshotAll(f.cluster.Leader())
-			f.stopServing()
-			f.cluster.Restart(f.cluster.Leader())
-			f.serve()
-		}
+		runs := 0
+		h := preceded(func() { runs++ }, returning(errBankDown))
+		first := f.startWorker(f.Consumer("c", WithMaxAttempts(2), lateRetries), h, payment)
+		f.requireHolding(first)
+		first.stop()
+		require.Equal(t, 1, runs)
+
+		f.cluster.SnapshotAll(f.cluster.Leader())
+		f.stopServing()
+		f.cluster.Restart(f.cluster.Leader())
+		f.serve()
+		require.ErrorIs(t, f.deliver(f.Consumer("c", WithMaxAttempts(2)), h), ErrAttemptsExhausted)
+		require.Equal(t, 2, runs)
 	})
 }
 
@@ -62,47 +72,56 @@ func TestTaskRetriesExternalWorkUntilIdempotencyWindowCloses(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		const window = 20 * time.Second
 		f.set("max_clock_skew_ms", 1000)
-		task := f.runTask("c", WithLease(shortLease), WithExternal(window), WithMaxAttempts(2), WithBackoff(time.Second, time.Second))
+		c := f.Consumer("c", WithLease(shortLease), WithExternal(window), WithMaxAttempts(2), WithBackoff(time.Second, time.Second))
 		start := time.Now()
-		require.Equal(t, consume.ActionRetry, task.attempt(t.Context(), returning(errBankDown)).Action)
 		var lastRun time.Time
-		d := f.finish(task, preceded(func() { lastRun = time.Now() }, returning(NotSent(errBankDown))))
-		require.Equal(t, consume.ActionUncertain, d.Action, d.Err)
+		unsent := preceded(func() { lastRun = time.Now() }, returning(NotSent(errBankDown)))
+		require.ErrorIs(t, f.deliver(c, inTurn(returning(errBankDown), unsent)), ErrUncertain)
 		require.WithinRange(t, lastRun, start.Add(window/2), start.Add(window))
 	})
 }
 
 func TestTaskRenewsItsLease(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		d := f.runTask("c", externalMode...).attempt(t.Context(), func(ctx context.Context, _ *Work) ([]byte, error) {
+		c := f.Consumer("c", externalMode...)
+		require.NoError(t, f.deliver(c, func(ctx context.Context, _ *Work) ([]byte, error) {
 			<-time.After(3 * shortLease)
 			return nil, ctx.Err()
-		})
-		require.NoError(t, d.Err)
+		}))
+		require.EqualValues(t, 1, f.record(c).Attempts)
 	})
 }
 
 func TestTaskDoesNotCountShutdownsOrOutagesAsFailures(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		task := f.runTask("c", WithLease(shortLease), WithMaxAttempts(1))
-		ctx, cancel := context.WithCancel(t.Context())
-		require.Equal(t, consume.ActionWait, task.attempt(ctx, preceded(cancel, returning(errBankDown))).Action)
-		for name, h := range map[string]Handler{
-			"lease lost": func(ctx context.Context, _ *Work) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() },
-			"read failed": func(_ context.Context, w *Work) ([]byte, error) {
-				_, err := w.Get(within(t, stalledReadAfter), "k")
-				return nil, err
-			},
-		} {
-			d := task.attempt(t.Context(), func(ctx context.Context, w *Work) ([]byte, error) {
+		c := f.Consumer("c", WithLease(shortLease), WithMaxAttempts(1))
+		untilCancelled := func(ctx context.Context, _ *Work) ([]byte, error) {
+			<-ctx.Done()
+			return nil, errBankDown
+		}
+		interrupted := f.startWorker(c, untilCancelled, payment)
+		f.requireHolding(interrupted)
+		interrupted.stop()
+		require.Empty(t, interrupted.verdicts)
+
+		inOutage := func(h Handler) Handler {
+			return func(ctx context.Context, w *Work) ([]byte, error) {
 				f.stopServing()
 				defer f.serve()
 				return h(ctx, w)
-			})
-			require.Equal(t, consume.ActionWait, d.Action, name)
+			}
 		}
-		require.Zero(t, f.record(task.consumer).Failures)
-		require.NoError(t, f.finish(task, returning(nil)).Err)
+		losesLease := inOutage(func(ctx context.Context, _ *Work) ([]byte, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		failsToRead := inOutage(func(_ context.Context, w *Work) ([]byte, error) {
+			_, err := w.Get(within(t, stalledReadAfter), "k")
+			return nil, err
+		})
+		require.NoError(t, f.deliver(c, inTurn(losesLease, failsToRead, applying(OpIncrement("count", 1)))))
+		require.Equal(t, "1", f.value("count"))
+		require.Zero(t, f.record(c).Failures)
 	})
 }
 
@@ -124,9 +143,8 @@ func TestTaskKeepsItsResultUntilTheClusterAcceptsIt(t *testing.T) {
 						obstacle.begin(f)
 						time.AfterFunc(2*grace.Period, func() { obstacle.end(f); close(ended) })
 					}
-					task := f.runTask(mode, append(options, WithMaxAttempts(1))...)
-					d := f.finish(task, preceded(obstruct, applying(OpIncrement(mode, 1))))
-					require.NoError(t, d.Err, mode)
+					c := f.Consumer(mode, append(options, WithMaxAttempts(1))...)
+					require.NoError(t, f.deliver(c, preceded(obstruct, applying(OpIncrement(mode, 1)))), mode)
 					require.GreaterOrEqual(t, time.Since(start), 2*grace.Period)
 					<-ended
 					require.Equal(t, 1, runs, mode)
@@ -142,36 +160,39 @@ func TestTaskWaitsWhileAnInboxQuotaIsExhausted(t *testing.T) {
 		handleOnce(t.Context(), f.Consumer("other"), payment, returning(GiveUp(errBankDown)))
 		f.set("inbox_records", 1)
 		f.set("inbox_dead_letters", 1)
-		task, h := f.runTask("c", WithMaxAttempts(1)), returning(errBankDown)
-		require.Equal(t, consume.ActionWait, task.attempt(t.Context(), h).Action)
+		var runs atomic.Int64
+		h := preceded(func() { runs.Add(1) }, returning(errBankDown))
+		w := f.startWorker(f.Consumer("c", WithMaxAttempts(1)), h, payment)
+		defer w.stop()
+		f.requireHolding(w)
+		require.Zero(t, runs.Load())
+
 		f.set("inbox_records", 2)
-		d := task.attempt(t.Context(), h)
-		require.Equal(t, consume.ActionRetry, d.Action)
-		require.ErrorIs(t, d.Err, ErrInboxFull)
-		require.NotErrorIs(t, d.Err, ErrPaused)
+		f.requireHolding(w)
+		require.NotZero(t, runs.Load())
+		require.Contains(t, f.log.String(), "inbox_dead_letters")
+		require.NotContains(t, f.log.String(), "paused")
+
 		f.set("inbox_dead_letters", 2)
-		require.Equal(t, consume.ActionDeadLetter, task.attempt(t.Context(), h).Action)
+		require.ErrorIs(t, w.awaitVerdict(), ErrAttemptsExhausted)
 	})
 }
 
 func TestTaskWaitsWhileConsumerIsPaused(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for mode, options := range allModes {
-			_, err := f.Inbox().Pause(t.Context(), mode)
-			require.NoError(t, err)
-			runs := 0
-			task, h := f.runTask(mode, append(options, WithMaxAttempts(1))...), preceded(func() { runs++ }, returning(nil))
-			for range 3 {
-				d := task.attempt(t.Context(), h)
-				require.Equal(t, consume.ActionWait, d.Action)
-				require.ErrorIs(t, d.Err, ErrPaused)
-			}
-			require.Equal(t, map[string]int{"leaseless": 1}[mode], runs, "only the first attempt cannot know of the pause")
-			runs = 0
-			_, err = f.Inbox().Resume(t.Context(), mode)
-			require.NoError(t, err)
-			require.NoError(t, task.attempt(t.Context(), h).Err)
-			require.Equal(t, 1, runs)
+			succeeds(t)(f.Inbox().Pause(t.Context(), mode))
+			var runs atomic.Int64
+			h := preceded(func() { runs.Add(1) }, returning(nil))
+			w := f.startWorker(f.Consumer(mode, append(options, WithMaxAttempts(1))...), h, payment)
+			f.requireHolding(w)
+			want := map[string]int64{"leaseless": 1}[mode]
+			require.Equal(t, want, runs.Swap(0), "only the first attempt cannot know of the pause")
+
+			succeeds(t)(f.Inbox().Resume(t.Context(), mode))
+			require.NoError(t, w.awaitVerdict())
+			require.EqualValues(t, 1, runs.Load())
+			w.stop()
 		}
 	})
 }
@@ -198,19 +219,24 @@ func TestTaskStopsWhenPermissionIsDenied(t *testing.T) {
 		_, err := root.ChangeAccess(t.Context(), &kvoncev1.AccessChange{Kind: &kvoncev1.AccessChange_Enable{Enable: true}})
 		require.NoError(t, err)
 
-		err = preflight(t.Context(), f.Consumer("forbidden"))
+		err = f.deliver(f.Consumer("forbidden"), returning(nil))
 		require.ErrorContains(t, err, "--write-messages")
-		require.ErrorIs(t, err, ErrNotAllowed)
-		require.Equal(t, consume.ActionStop, f.finish(f.runTask("c", WithLease(24*time.Hour)), returning(nil)).Action)
-		task := f.runTask("c", externalMode...)
+		requireStoppedBy(t, ErrNotAllowed, err)
+		requireStoppedBy(t, ErrInvalid, f.deliver(f.Consumer("c", WithLease(24*time.Hour)), returning(nil)))
+		c := f.Consumer("c", externalMode...)
 		for _, h := range []Handler{applying(OpPut("forbidden", nil)), readModifyWrite("forbidden", func(*Work) {})} {
-			d := task.attempt(t.Context(), h)
-			require.Equal(t, consume.ActionStop, d.Action)
-			require.ErrorIs(t, d.Err, ErrNotAllowed)
+			requireStoppedBy(t, ErrNotAllowed, f.deliver(c, h))
 		}
-		require.Zero(t, f.record(task.consumer).Failures)
-		require.NoError(t, task.attempt(t.Context(), readModifyWrite("k", func(*Work) {})).Err)
+		require.Zero(t, f.record(c).Failures)
+		require.NoError(t, f.deliver(c, readModifyWrite("k", func(*Work) {})))
 	})
+}
+
+// requireStoppedBy checks that Run has ended with the cause, and has left its message in the queue.
+func requireStoppedBy(t *testing.T, cause, verdict error) {
+	t.Helper()
+	require.ErrorIs(t, verdict, errNoVerdict)
+	require.ErrorIs(t, verdict, cause)
 }
 
 func TestGrantReportsWhetherEarlierAttemptMayHaveBeenSent(t *testing.T) {
@@ -230,20 +256,26 @@ func TestJoinedErrorCountsAsNotSentOnlyIfEveryPartDoes(t *testing.T) {
 		timeout, unsent := context.DeadlineExceeded, NotSent(errBankDown)
 		for name, tc := range map[string]struct {
 			err  error
-			want consume.Action
+			want MessageState
 		}{
-			"one branch":          {errors.Join(timeout, unsent), consume.ActionUncertain},
-			"one operand":         {fmt.Errorf("%w: %w", unsent, timeout), consume.ActionUncertain},
-			"give up, one branch": {GiveUp(errors.Join(timeout, unsent)), consume.ActionUncertain},
-			"every branch":        {errors.Join(unsent, fmt.Errorf("capture: %w", unsent)), consume.ActionRetry},
-			"around the join":     {NotSent(errors.Join(errBankDown, errInjected)), consume.ActionRetry},
-			"give up outside":     {GiveUp(unsent), consume.ActionDeadLetter},
-			"give up inside":      {NotSent(GiveUp(errBankDown)), consume.ActionDeadLetter},
+			"one branch":          {errors.Join(timeout, unsent), MessageUncertain},
+			"one operand":         {fmt.Errorf("%w: %w", unsent, timeout), MessageUncertain},
+			"give up, one branch": {GiveUp(errors.Join(timeout, unsent)), MessageUncertain},
+			"every branch":        {errors.Join(unsent, fmt.Errorf("capture: %w", unsent)), MessageReleased},
+			"around the join":     {NotSent(errors.Join(errBankDown, errInjected)), MessageReleased},
+			"give up outside":     {GiveUp(unsent), MessageDead},
+			"give up inside":      {NotSent(GiveUp(errBankDown)), MessageDead},
 		} {
-			require.Equal(t, tc.want, f.runTask(name, WithExternal(0)).attempt(t.Context(), returning(tc.err)).Action, name)
-			g, _, err := f.Consumer(name, WithExternal(0)).Begin(t.Context(), Message{Key: "abandoned"})
+			c := f.Consumer(name, WithExternal(0), lateRetries)
+			w := f.startWorker(c, returning(tc.err), payment)
+			time.Sleep(time.Second)
+			w.stop()
+			require.Equal(t, tc.want, f.record(c).State, name)
+			require.Equal(t, tc.want == MessageReleased, len(w.verdicts) == 0, name)
+
+			g, _, err := c.Begin(t.Context(), Message{Key: "abandoned"})
 			require.NoError(t, err)
-			require.Equal(t, tc.want == consume.ActionUncertain, errors.Is(g.Abandon(t.Context(), tc.err), ErrUncertain), name)
+			require.Equal(t, tc.want == MessageUncertain, errors.Is(g.Abandon(t.Context(), tc.err), ErrUncertain), name)
 		}
 	})
 }

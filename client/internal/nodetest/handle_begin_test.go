@@ -6,13 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	. "github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
-	"github.com/kvonce/kvonce/client/internal/testclient"
 )
 
 // onGrant returns an option that calls f after a grant has arrived but before Begin returns it.
@@ -83,37 +82,10 @@ func TestLateGrantIsRenewedBeforeTheHandlerStarts(t *testing.T) {
 				renewed.Store(true)
 			}
 		})
-		task := f.runTask("c", WithExternal(0), WithLease(shortLease), delayGrant)
-		d := task.attempt(t.Context(), func(ctx context.Context, _ *Work) ([]byte, error) {
-			require.True(t, renewed.Load())
+		c := f.Consumer("c", WithExternal(0), WithLease(shortLease), delayGrant)
+		require.NoError(t, f.deliver(c, func(ctx context.Context, _ *Work) ([]byte, error) {
+			assert.True(t, renewed.Load())
 			return nil, sourcetest.Work(ctx, 2*shortLease)
-		})
-		require.NoError(t, d.Err)
-	})
-}
-
-// slowSupervisor delays a handler after its grant has arrived.
-type slowSupervisor struct {
-	consume.Supervisor
-	delay time.Duration
-}
-
-func (slowSupervisor) Interrupts() []context.Context { return nil }
-func (slowSupervisor) Alone() bool                   { return false }
-
-func (s slowSupervisor) Admit(consume.History) error {
-	<-time.After(s.delay)
-	return nil
-}
-
-func TestRenewalIsScheduledFromTheRemainingLease(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		c := testclient.ForRun(f.Consumer("c", WithLease(shortLease)))
-		task := newRunTask(c, payment, slowSupervisor{delay: shortLease * 3 / 4})
-		d := task.attempt(t.Context(), func(ctx context.Context, _ *Work) ([]byte, error) {
-			require.NoError(t, sourcetest.Work(ctx, 2*shortLease))
-			return nil, nil
-		})
-		require.NoError(t, d.Err)
+		}))
 	})
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
 	"github.com/kvonce/kvonce/client/internal/testclient"
 )
@@ -169,10 +168,8 @@ func TestOneCrashMakesNoMessageRunAlone(t *testing.T) {
 		}
 		start := time.Now()
 		ctx, cancel := context.WithCancel(t.Context())
-		store := testclient.StoreOf(testclient.ForRun(f.Consumer("c")), countMessage)
-		store.SuspectTurn = make(chan struct{}, 1)
 		var worker sync.WaitGroup
-		worker.Go(func() { assert.NoError(t, consume.Run(ctx, store, source)) })
+		worker.Go(func() { assert.NoError(t, f.Consumer("c").Run(ctx, source, countMessage)) })
 		assert.Eventually(t, source.Empty, time.Minute, 10*time.Millisecond)
 		cancel()
 		worker.Wait()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -31,6 +32,8 @@ type inboxFixture struct {
 	latency  atomic.Int64 // a time.Duration by which each write to the node is delayed
 	byteTime atomic.Int64 // a further time.Duration for each byte written
 	readTime atomic.Int64 // a time.Duration for each byte read
+	// consumerNames maps each *Consumer from the method Consumer to its name.
+	consumerNames sync.Map
 }
 
 type delayedConn struct {
@@ -75,6 +78,19 @@ func (f *inboxFixture) connect(options ...Option) *Client {
 	return c
 }
 
+// Consumer is like Client.Consumer, and lets nameOf find the consumer's name.
+func (f *inboxFixture) Consumer(name string, options ...ConsumerOption) *Consumer {
+	c := f.Client.Consumer(name, options...)
+	f.consumerNames.Store(c, name)
+	return c
+}
+
+func (f *inboxFixture) nameOf(c *Consumer) string {
+	name, found := f.consumerNames.Load(c)
+	require.True(f.t, found, "the consumer belongs to another client")
+	return name.(string)
+}
+
 func (f *inboxFixture) serve() {
 	server := transport.NewServer(f.cluster.Leader().Service, transport.ServerOptions{Logger: slog.New(slog.DiscardHandler)})
 	listener := bufconn.Listen(1 << 20)
@@ -104,7 +120,7 @@ func (f *inboxFixture) value(key string) string {
 }
 
 func (f *inboxFixture) record(c *Consumer) MessageRecord {
-	r, err := f.Inbox().Message(f.t.Context(), nameOf(c), payment.Key)
+	r, err := f.Inbox().Message(f.t.Context(), f.nameOf(c), payment.Key)
 	require.NoError(f.t, err)
 	return r
 }

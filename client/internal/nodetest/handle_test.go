@@ -117,8 +117,8 @@ func TestHandleLeavesMessageInQueueOnConfigurationError(t *testing.T) {
 			"WithBackoff":         f.Consumer("c", WithBackoff(time.Minute, time.Second)),
 		} {
 			check(cause, c, payment)
-			err := preflight(t.Context(), c)
-			require.ErrorContains(t, err, cause)
+			idle := f.startWorker(c, returning(nil))
+			require.ErrorContains(t, idle.awaitVerdict(), cause, "Run fails before its first message")
 		}
 	})
 }
@@ -154,7 +154,7 @@ func TestHandleBacksOffUntilTheAttemptLimit(t *testing.T) {
 			for mode, options := range localModes {
 				c := f.Consumer(mode+cause, append(options, WithMaxAttempts(5), WithBackoff(time.Second, 5*time.Second))...)
 				for _, seconds := range []float64{1, 2, 4, 5} {
-					require.InDelta(t, seconds*0.75, handleOnce(t.Context(), c, payment, h).delay.Seconds(), seconds/4, nameOf(c))
+					require.InDelta(t, seconds*0.75, handleOnce(t.Context(), c, payment, h).delay.Seconds(), seconds/4, f.nameOf(c))
 				}
 				require.EqualValues(t, 4, f.record(c).Failures)
 				require.Contains(t, f.record(c).LastError, cause)
@@ -218,7 +218,7 @@ func TestHandleHonorsTheConfiguredPayloadLimit(t *testing.T) {
 				require.ErrorIs(t, handleOnce(t.Context(), c, m, returning(GiveUp(errBankDown))).dead, want)
 			}
 			var sizes []int
-			for letter, err := range f.Inbox().DeadLettersOf(t.Context(), nameOf(c), "k") {
+			for letter, err := range f.Inbox().DeadLettersOf(t.Context(), f.nameOf(c), "k") {
 				require.NoError(t, err)
 				sizes = append(sizes, len(letter.Payload))
 			}

@@ -31,10 +31,10 @@ func TestStopLetsOperatorResolveMessageThatKeepsFailing(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments", externalMode...)
 		require.ErrorIs(t, handleOnce(ctx, c, payment, returning(NotSent(errBankDown))).err, errBankDown)
-		_, err := x.ResolveDead(ctx, nameOf(c), payment.Key, "refunded")
+		_, err := x.ResolveDead(ctx, f.nameOf(c), payment.Key, "refunded")
 		require.ErrorIs(t, err, ErrRefused)
 
-		succeeds(t)(x.Stop(ctx, nameOf(c), payment.Key, "always fails"))
+		succeeds(t)(x.Stop(ctx, f.nameOf(c), payment.Key, "always fails"))
 		time.Sleep(2 * shortLease)
 		held := handleOnce(ctx, c, payment, preceded(func() { t.Error("a stopped message ran") }, returning(nil)))
 		require.ErrorIs(t, held.err, ErrStopped)
@@ -44,7 +44,7 @@ func TestStopLetsOperatorResolveMessageThatKeepsFailing(t *testing.T) {
 		r := f.record(c)
 		require.Equal(t, []any{true, "always fails", MessageReleased}, []any{r.Stopped, r.StopReason, r.State})
 		require.GreaterOrEqual(t, r.StopAge, shortLease)
-		succeeds(t)(x.IfVersion(r.Version).ResolveDead(ctx, nameOf(c), payment.Key, "refunded"))
+		succeeds(t)(x.IfVersion(r.Version).ResolveDead(ctx, f.nameOf(c), payment.Key, "refunded"))
 		require.ErrorIs(t, handleOnce(ctx, c, payment, returning(nil)).dead, ErrDead)
 		require.False(t, f.record(c).Stopped)
 	})
@@ -55,7 +55,7 @@ func TestStoppedMessageCannotBeRenewedButCanComplete(t *testing.T) {
 		c := f.Consumer("payments", WithLease(shortLease))
 		g, _, err := c.Begin(t.Context(), payment)
 		require.NoError(t, err)
-		succeeds(t)(f.Inbox().Stop(t.Context(), nameOf(c), payment.Key, ""))
+		succeeds(t)(f.Inbox().Stop(t.Context(), f.nameOf(c), payment.Key, ""))
 		err = g.Extend(t.Context())
 		require.ErrorIs(t, err, ErrStopped)
 		require.ErrorIs(t, err, ErrNotExtended)
@@ -68,11 +68,11 @@ func TestStoppedMessageCannotBeRenewedButCanComplete(t *testing.T) {
 func TestStoppedMessagesWithoutRecordsAreListedAndCanBeUnstopped(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments")
-		succeeds(t)(x.Stop(ctx, nameOf(c), payment.Key, ""))
-		succeeds(t)(x.Stop(ctx, nameOf(c), "zz", ""))
+		succeeds(t)(x.Stop(ctx, f.nameOf(c), payment.Key, ""))
+		succeeds(t)(x.Stop(ctx, f.nameOf(c), "zz", ""))
 		succeeds(t)(x.Stop(ctx, "refunds", "a", ""))
 		var keys []string
-		for r, err := range x.Stopped(ctx, nameOf(c)) {
+		for r, err := range x.Stopped(ctx, f.nameOf(c)) {
 			require.NoError(t, err)
 			require.Equal(t, MessageUnrecorded, r.State)
 			keys = append(keys, r.Key)
@@ -81,9 +81,9 @@ func TestStoppedMessagesWithoutRecordsAreListedAndCanBeUnstopped(t *testing.T) {
 		_, err := c.Process(ctx, payment, nil)
 		require.ErrorIs(t, err, ErrStopped)
 
-		_, err = x.IfVersion("outdated").Unstop(ctx, nameOf(c), payment.Key)
+		_, err = x.IfVersion("outdated").Unstop(ctx, f.nameOf(c), payment.Key)
 		require.ErrorIs(t, err, ErrVersionChanged)
-		succeeds(t)(x.IfVersion(f.record(c).Version).Unstop(ctx, nameOf(c), payment.Key))
+		succeeds(t)(x.IfVersion(f.record(c).Version).Unstop(ctx, f.nameOf(c), payment.Key))
 		_, err = c.Process(ctx, payment, nil)
 		require.NoError(t, err)
 	})
@@ -93,7 +93,7 @@ func TestCorrectedBodyIsProcessedUnderTheOriginalKey(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		ctx, x, c := t.Context(), f.Inbox(), f.Consumer("payments")
 		require.Error(t, handleOnce(ctx, c, payment, returning(GiveUp(errBankDown))).dead)
-		rejected := f.lettersOf(nameOf(c), payment.Key)[0]
+		rejected := f.lettersOf(f.nameOf(c), payment.Key)[0]
 		corrected := Message{Key: payment.Key, Body: []byte("corrected")}
 		require.ErrorIs(t, handleOnce(ctx, c, corrected, returning(nil)).dead, ErrConflict)
 
@@ -101,7 +101,7 @@ func TestCorrectedBodyIsProcessedUnderTheOriginalKey(t *testing.T) {
 		succeeds(t)(x.IfVersion(rejected.Version).RetryCorrected(ctx, rejected, fingerprint[:]))
 		require.True(t, handleOnce(ctx, c, corrected, returning(nil)).acked)
 
-		left := f.lettersOf(nameOf(c), payment.Key)
+		left := f.lettersOf(f.nameOf(c), payment.Key)
 		require.Len(t, left, 1)
 		require.Equal(t, fingerprint[:], left[0].ReplacedBy)
 		_, err := x.Retry(ctx, rejected)

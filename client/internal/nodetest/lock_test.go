@@ -320,7 +320,7 @@ func TestWaiterReadsOnlyItsNearestPredecessors(t *testing.T) {
 		time.Sleep(time.Second)
 		require.Equal(t, ahead[len(ahead)-watchedPredecessors], watched.Load())
 
-		require.NoError(t, err1(f.Delete(t.Context(), ahead[len(ahead)-1])))
+		require.NoError(t, errOf(f.Delete(t.Context(), ahead[len(ahead)-1])))
 		time.Sleep(time.Second)
 		require.Equal(t, ahead[len(ahead)-1-watchedPredecessors], watched.Load())
 		require.EqualValues(t, 1, reads.Load())

@@ -95,7 +95,7 @@ func TestFailureReportsItsKeyOutsideItsText(t *testing.T) {
 				return nil, nil
 			})
 			require.ErrorIs(t, out.dead, ErrAttemptsExhausted)
-			require.NotContains(t, f.lettersOf(nameOf(c), payment.Key)[0].Text, "secret")
+			require.NotContains(t, f.lettersOf(f.nameOf(c), payment.Key)[0].Text, "secret")
 		}
 	})
 }

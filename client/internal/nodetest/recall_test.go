@@ -110,9 +110,9 @@ func TestRecallReturnsACreatedKeyAndTheKeyOfAFailure(t *testing.T) {
 		require.NotEmpty(t, recalled.Ops[0].Key)
 		require.Equal(t, first.Ops, recalled.Ops)
 
-		require.ErrorIs(t, err1(payBob(ctx, c.Labeled("declined"), "")), ErrBelowMin)
+		require.ErrorIs(t, errOf(payBob(ctx, c.Labeled("declined"), "")), ErrBelowMin)
 		var declined *Error
-		require.ErrorAs(t, err1(testclient.RecallUsed(ctx, t, c, "declined")), &declined)
+		require.ErrorAs(t, errOf(testclient.RecallUsed(ctx, t, c, "declined")), &declined)
 		require.Equal(t, "alice", declined.Key)
 	})
 }
@@ -136,14 +136,14 @@ func TestRecallNeedsNoKeyPermission(t *testing.T) {
 		defer testclient.DriverOf(f.Client).Stop()
 		token := f.issueToken("worker", 0)
 		c := f.connect(WithJournal(path), WithToken(token))
-		require.NoError(t, err1(incr(ctx, c, "a")))
+		require.NoError(t, errOf(incr(ctx, c, "a")))
 		crash(t, c)
 		f.permitWorker(false)
 
 		c = f.connect(WithJournal(path), WithToken(token))
 		testclient.RequireUnused(t, c, "b")
-		require.NoError(t, err1(testclient.RecallUsed(ctx, t, c, "a")))
-		require.ErrorIs(t, err1(incr(ctx, c, "b")), ErrNotAllowed)
+		require.NoError(t, errOf(testclient.RecallUsed(ctx, t, c, "a")))
+		require.ErrorIs(t, errOf(incr(ctx, c, "b")), ErrNotAllowed)
 		testclient.RequireUnused(t, c, "b") // A denied write never reaches the log, so it does not keep its label.
 		crash(t, c)
 

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/testclient"
 )
 
@@ -84,10 +83,10 @@ func TestLabeledRefreshReplaysAMissingKey(t *testing.T) {
 // Otherwise a message for an expired session would be retried forever.
 func TestMissingKeyOfAHandlersPutCountsAsAFailedAttempt(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		d := f.finish(f.runTask("c", WithMaxAttempts(2)), func(_ context.Context, w *Work) ([]byte, error) {
+		reason := f.deliver(f.Consumer("c", WithMaxAttempts(2)), func(_ context.Context, w *Work) ([]byte, error) {
 			w.Txn.Then(OpPut("expired", nil, KeepTTL()))
 			return nil, nil
 		})
-		require.Equal(t, consume.ActionDeadLetter, d.Action)
+		require.ErrorIs(t, reason, ErrAttemptsExhausted)
 	})
 }

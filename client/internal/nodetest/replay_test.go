@@ -26,7 +26,7 @@ func (f *inboxFixture) reject(c *Consumer, keys ...string) {
 
 func (f *inboxFixture) readmit(c *Consumer, keys ...string) {
 	for _, key := range keys {
-		_, err := f.Inbox().Retry(f.t.Context(), DeadLetter{Consumer: nameOf(c), Key: key, Fingerprint: fingerprint(nil)})
+		_, err := f.Inbox().Retry(f.t.Context(), DeadLetter{Consumer: f.nameOf(c), Key: key, Fingerprint: fingerprint(nil)})
 		require.NoError(f.t, err)
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
 	"github.com/kvonce/kvonce/client/internal/testclient"
@@ -34,11 +33,7 @@ func (f *inboxFixture) restartUntilEmpty(
 			cancel()
 		})
 		var running sync.WaitGroup
-		running.Go(func() {
-			s := testclient.StoreOf(testclient.ForRun(worker.Consumer(name, options...)), h)
-			s.SuspectTurn = make(chan struct{}, 1)
-			_ = consume.Run(ctx, s, source, WithConcurrency(8))
-		})
+		running.Go(func() { _ = worker.Consumer(name, options...).Run(ctx, source, h, WithConcurrency(8)) })
 		assert.Eventually(f.t, func() bool { return source.Empty() || ctx.Err() != nil }, time.Hour, 100*time.Millisecond)
 		cancel()
 		running.Wait()

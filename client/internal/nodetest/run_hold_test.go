@@ -2,6 +2,7 @@ package nodetest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -10,9 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "github.com/kvonce/kvonce/client"
-	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
-	"github.com/kvonce/kvonce/client/internal/testclient"
 )
 
 // An operator holds messages in order to repair something that their handler reads.
@@ -67,22 +66,25 @@ func TestHeldMessagesUseTheRepairedInput(t *testing.T) {
 
 func TestResultThatWaitedForTheClusterIsDiscardedByAPause(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		c := testclient.ForRun(f.Consumer("c", WithoutLease()))
-		waiting, other := newRunTask(c, payment, nil), newRunTask(c, Message{Key: "other"}, nil)
-		f.stopServing()
-		require.Equal(t, consume.ActionWait, waiting.attempt(within(t, time.Second), applying(OpIncrement("outdated", 1))).Action)
-		f.serve()
+		f.store("ballast", string(make([]byte, 1<<20)))
+		f.set("key_space_bytes", 1<<20)
+		c := f.Consumer("c", WithoutLease())
+		w := f.startWorker(c, inTurn(applying(OpIncrement("outdated", 1)), countMessage), payment)
+		defer w.stop()
+		f.requireHolding(w)
 
 		succeeds(t)(f.Inbox().Pause(t.Context(), "c"))
-		require.ErrorIs(t, other.attempt(t.Context(), countMessage).Err, ErrPaused)
-		require.ErrorIs(t, waiting.attempt(t.Context(), countMessage).Err, ErrPaused)
-		succeeds(t)(f.Inbox().Resume(t.Context(), "c"))
-		require.NoError(t, other.attempt(t.Context(), countMessage).Err)
+		f.set("key_space_bytes", 1<<30)
+		w.messages <- Message{Key: "other"}
+		f.requireHolding(w)
 
-		d := waiting.attempt(t.Context(), countMessage)
-		require.NoError(t, d.Err)
-		require.Zero(t, f.record(c).Attempts, "after the pause, a message needs no grant")
+		succeeds(t)(f.Inbox().Resume(t.Context(), "c"))
+		require.NoError(t, errors.Join(w.awaitVerdict(), w.awaitVerdict()))
 		require.Equal(t, []string{"2", ""}, []string{f.value("count"), f.value("outdated")})
+
+		w.messages <- Message{Key: "later"}
+		require.NoError(t, w.awaitVerdict())
+		require.Zero(t, f.recordOf("later").Attempts, "after the pause, a message needs no grant")
 	})
 }
 

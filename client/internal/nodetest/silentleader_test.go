@@ -19,7 +19,7 @@ func (f *inboxFixture) putOnSlowLink(c Commands) int {
 	var succeeded atomic.Int64
 	for range 8 {
 		writers.Go(func() {
-			if err1(c.Put(within(f.t, 2*time.Minute), "large", make([]byte, 255<<10))) == nil {
+			if errOf(c.Put(within(f.t, 2*time.Minute), "large", make([]byte, 255<<10))) == nil {
 				succeeded.Add(1)
 			}
 		})

@@ -51,12 +51,12 @@ func TestCallUsesATokenThatWasRenewedAfterADenial(t *testing.T) {
 		f.enableAuthentication()
 		option, renew := f.tokenFile(time.Second)
 		c := f.another(option)
-		require.NoError(t, err1(c.Put(t.Context(), "k", nil)))
+		require.NoError(t, errOf(c.Put(t.Context(), "k", nil)))
 		<-time.After(2 * time.Second)
-		require.ErrorIs(t, err1(c.Put(t.Context(), "k", nil)), ErrUnauthenticated)
+		require.ErrorIs(t, errOf(c.Put(t.Context(), "k", nil)), ErrUnauthenticated)
 		<-time.After(time.Second)
 		renew()
-		require.NoError(t, err1(c.Put(t.Context(), "k", nil)))
+		require.NoError(t, errOf(c.Put(t.Context(), "k", nil)))
 	})
 }
 

@@ -7,8 +7,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protopath"
+	"google.golang.org/protobuf/reflect/protorange"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	. "github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
@@ -22,17 +26,47 @@ func addFutureKind(m proto.Message) {
 	m.ProtoReflect().SetUnknown(protowire.AppendBytes(tag, nil))
 }
 
-func futureOp() Op {
-	op := &kvoncev1.Op{}
-	addFutureKind(op)
-	return testclient.OpOf(op)
+const futureKey = "future"
+
+// futureOp returns the operation that a client of connectFromTheFuture sends with a later kind.
+func futureOp() Op { return OpPut(futureKey, nil) }
+
+type futureStream struct{ grpc.ClientStream }
+
+func (s futureStream) SendMsg(m any) error {
+	request := proto.Clone(m.(proto.Message)) // The client keeps the original for its retries.
+	err := protorange.Range(request.ProtoReflect(), func(path protopath.Values) error {
+		message, isMessage := path.Index(-1).Value.Interface().(protoreflect.Message)
+		if !isMessage {
+			return nil
+		}
+		if op, isOp := message.Interface().(*kvoncev1.Op); isOp && string(op.GetPut().GetKey()) == futureKey {
+			op.Kind = nil
+			addFutureKind(op)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return s.ClientStream.SendMsg(request)
+}
+
+// connectFromTheFuture returns a new client, which the caller must stop.
+func (f *inboxFixture) connectFromTheFuture(options ...Option) *Client {
+	intercept := func(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer,
+		o ...grpc.CallOption) (grpc.ClientStream, error) {
+		s, err := open(ctx, d, cc, method, o...)
+		return futureStream{s}, err
+	}
+	return f.connect(append(options, WithDialOptions(grpc.WithChainStreamInterceptor(intercept)))...)
 }
 
 func TestOperationThatTheNodeDoesNotKnowNamesTheRemedy(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		f.enableAuthentication()
 		defer testclient.DriverOf(f.Client).Stop()
-		worker := f.connect(WithToken(f.issueToken("worker", 0)))
+		worker := f.connectFromTheFuture(WithToken(f.issueToken("worker", 0)))
 		defer testclient.DriverOf(worker).Stop()
 		_, writeErr := worker.Txn().Then(futureOp()).Commit(t.Context())
 		futureRead := &kvoncev1.Read{}
@@ -47,6 +81,8 @@ func TestOperationThatTheNodeDoesNotKnowNamesTheRemedy(t *testing.T) {
 
 func TestOperationThatTheNodeDoesNotKnowIsNotTheFaultOfTheMessage(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		f.Client = f.connectFromTheFuture()
+		defer testclient.DriverOf(f.Client).Stop()
 		modes := maps.Clone(localModes)
 		modes["external"] = externalMode
 		for mode, options := range modes {
@@ -66,6 +102,8 @@ func TestOperationThatTheNodeDoesNotKnowIsNotTheFaultOfTheMessage(t *testing.T) 
 func TestRunWaitsForTheClusterToKnowAnOperation(t *testing.T) {
 	for mode, options := range allModes {
 		withInbox(t, func(t *testing.T, f *inboxFixture) {
+			f.Client = f.connectFromTheFuture()
+			defer testclient.DriverOf(f.Client).Stop()
 			source := sourcetest.New(t)
 			source.Publish("m", 1, Envelope{})
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

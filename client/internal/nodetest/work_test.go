@@ -14,7 +14,6 @@ import (
 
 	. "github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
-	"github.com/kvonce/kvonce/client/internal/testclient"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
 
@@ -121,13 +120,13 @@ func TestWorkGetStopsRerunningTheHandlerWhenCancelled(t *testing.T) {
 func TestWorkGetCountsTheHandlersOwnDeadlineAsAFailure(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
 		for name, timeout := range map[string]time.Duration{"before the read": 0, "during the read": time.Millisecond} {
-			d := f.runTask(name, WithMaxAttempts(1)).attempt(t.Context(), func(_ context.Context, w *Work) ([]byte, error) {
+			reason := f.deliver(f.Consumer(name, WithMaxAttempts(1)), func(_ context.Context, w *Work) ([]byte, error) {
 				f.latency.Store(int64(10 * time.Millisecond))
 				defer f.latency.Store(0)
 				_, err := w.Get(within(t, timeout), "k")
 				return nil, err
 			})
-			assert.ErrorIs(t, d.Err, ErrAttemptsExhausted, name)
+			assert.ErrorIs(t, reason, ErrAttemptsExhausted, name)
 		}
 	})
 }
@@ -173,16 +172,14 @@ func TestWorkGetWarnsOnceIfALostRaceWouldBeUncertain(t *testing.T) {
 
 func TestHandlerMayModifyTheBody(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		task := newRunTask(testclient.ForRun(f.Consumer("c", WithLease(shortLease))), Message{Key: "k", Body: []byte("a")}, nil)
 		var seen []string
-		d := f.finish(task, func(_ context.Context, w *Work) ([]byte, error) {
+		require.NoError(t, f.deliver(f.Consumer("c", WithLease(shortLease)), func(_ context.Context, w *Work) ([]byte, error) {
 			seen = append(seen, string(w.Message.Body))
 			if w.Message.Body[0]++; len(seen) == 1 {
 				return nil, errInjected
 			}
 			return nil, nil
-		})
-		require.NoError(t, d.Err)
-		require.Equal(t, []string{"a", "a"}, seen)
+		}))
+		require.Equal(t, []string{"USD 100", "USD 100"}, seen)
 	})
 }

@@ -85,3 +85,15 @@ func RequireRecallUnknown(ctx context.Context, t *testing.T, c *client.Client, l
 	require.ErrorIs(t, err, cause)
 	require.Equal(t, client.Unknown, client.OutcomeOf(err))
 }
+
+// Increment increments the key "n" under the given label.
+func Increment(ctx context.Context, c *client.Client, label string) (int64, error) {
+	r, err := c.Labeled(label).Increment(ctx, "n", 1)
+	return r.Value, err
+}
+
+// ConnectedNode returns the ID of the node that has the client's session.
+func ConnectedNode(c *client.Client) string {
+	_, node := DriverOf(c).Connection()
+	return node
+}

@@ -10,7 +10,7 @@ import (
 )
 
 // These are the values of the action field, which specifies what a worker must do with its
-// delivery. A test in package client checks that they match the behavior of Consumer.Handle.
+// delivery. Package queueaction has the cases in which they must match Consumer.Handle.
 const (
 	actionAck        = "ack"
 	actionRetry      = "retry"

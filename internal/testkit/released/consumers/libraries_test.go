@@ -152,7 +152,6 @@ func testPossiblySent(t *testing.T, w worker) {
 	require.Empty(t, w.deadLetters())
 }
 
-// The last release's client reports MaybeSent only if the node tells it the feature level.
 func testLostAttempt(t *testing.T, w worker) {
 	require.Regexp(t, "maybe-sent=false\nack$", w.handle("first attempt", "succeed"))
 

@@ -67,18 +67,17 @@ func TestCurrentClientWorksWithNodesOfLastRelease(t *testing.T) {
 // checkInterruptedJobs checks a job whose machines run different versions of kvclient.
 func checkInterruptedJobs(f *fixture, kvclient string) {
 	const killed = "kill -KILL $$"
-	old := func(key, script string) *exec.Cmd {
-		cmd := f.once(key, script)
+	old := func(key, script string, flags ...string) *exec.Cmd {
+		cmd := f.once(key, script, flags...)
 		cmd.Path = kvclient
 		return cmd
 	}
 	f.requireExit(137, f.once("uncertain", killed))
 	f.requireExit(6, old("uncertain", "true"))
 
-	// With the changelog's upgrade step, the job repeats as it did before.
-	f.requireExit(137, old("repeated", killed))
+	f.requireExit(137, old("repeated", killed, "--rerunnable"))
 	f.requireExit(137, f.once("repeated", killed, "--rerunnable"))
-	f.requireExit(0, old("repeated", "true"))
+	f.requireExit(0, old("repeated", "true", "--rerunnable"))
 }
 
 // checkJobWaitsWhileStopped checks that the last release's kvclient reports a stopped job as in progress.

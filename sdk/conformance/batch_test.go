@@ -106,7 +106,6 @@ func runOnlyFirst(x *transit) {
 	batchReply(body.Results[0], notRun, notRun)(x)
 }
 
-// Against a release without batches, this case checks the fallback to single calls.
 func testBatch(e *env) {
 	items := e.items(7, object{"body": "first"})
 	items[1]["txn"] = rejectedTxns(e)["COMPARE_FAILED"]

@@ -38,7 +38,6 @@ const (
 type cluster struct {
 	*localcluster.Cluster
 	programs released.Programs
-	flags    []string // added to the initial ones when a node starts
 	dir      string
 	certs    string
 	roots    *x509.CertPool
@@ -196,6 +195,5 @@ func (s site) Start(id string, cmd *exec.Cmd) error {
 	cmd.Path = s.programs.Node
 	cmd.Args = slices.DeleteFunc(cmd.Args, func(arg string) bool { return strings.HasPrefix(arg, "--initial-cluster=") })
 	cmd.Args = append(cmd.Args, membership, "--tls-cert="+certificate+".crt", "--tls-key="+certificate+".key")
-	cmd.Args = append(cmd.Args, s.flags...)
 	return cmd.Start()
 }

@@ -13,13 +13,18 @@ import (
 	"github.com/kvonce/kvonce/internal/testkit/released"
 )
 
-// testBelowLevel8 uses the features of level 8 at each stage of a held upgrade from level 7. Each
-// stage rejects them in its own way.
-func testBelowLevel8(t *testing.T, sdks []sdk) {
-	old, err := released.Build(t.Context(), released.V0100, clustertest.TempDir(t))
-	require.NoError(t, err)
-	c := startCluster(t, old, clustertest.Steady()...)
+// startClusterAtLevel7 starts a cluster that holds its feature level, also across an upgrade.
+func startClusterAtLevel7(t *testing.T, programs released.Programs) *cluster {
+	c := startCluster(t, programs, append(clustertest.Steady(), "--hold-feature-level=7")...)
 	c.awaitFeatureLevel(t, 7)
+	require.EqualValues(t, 7, c.featureLevel(t))
+	return c
+}
+
+// testBelowLevel8 uses the features of level 8 at each stage of an upgrade from the last release,
+// while the cluster is held at level 7.
+func testBelowLevel8(t *testing.T, sdks []sdk) {
+	c := startClusterAtLevel7(t, releasedVersion(t))
 	drivers := startDrivers(t, sdks, c)
 	check := func(stage string, n *localcluster.Node) {
 		for _, d := range drivers {
@@ -38,13 +43,13 @@ func testBelowLevel8(t *testing.T, sdks []sdk) {
 	followers := slices.DeleteFunc(slices.Clone(c.members), func(n *localcluster.Node) bool { return n == leader })
 	check("old node", followers[0])
 
-	c.programs, c.flags = currentVersion(t), []string{"--hold-feature-level=7"}
+	c.programs = currentVersion(t)
 	upgrade(followers[0])
 	check("new follower", followers[0])
 
 	upgrade(followers[1])
 	upgrade(leader)
-	check("held", leader)
+	check("new nodes", leader)
 }
 
 func requireLevel8Rejected(e *env, endpoint string) {

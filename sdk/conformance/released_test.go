@@ -21,8 +21,11 @@ var crossVersionCases = []string{
 	"values", "list", "reverse list", "integers", "compare and swap", "transactions", "refresh", "authentication",
 	"idempotency key", "watch listing then changes", "consistent listing", "lock queue", "batch", "imported keys",
 	"once duplicates", "once conflict", "once exception", "once not sent", "once maybe sent", "once attempt limit",
-	"once transaction",
+	"once transaction", "unknown operation", "unknown operation in a message", "unknown then an older node",
 }
+
+// level8Cases need a cluster that is not held at level 7.
+var level8Cases = []string{"inclusive comparisons", "put next"}
 
 // installRelease prepares a release's SDKs with the tools of in.
 func (in installation) installRelease(t *testing.T, version string) installation {
@@ -56,37 +59,53 @@ func (in installation) compileJavaRelease(t *testing.T, source string) string {
 // parallel.
 func TestAcrossVersions(t *testing.T) {
 	current := installedWithJava(t)
+	currentSDKs := onePerLanguage(current.sdks(t), "python-sync")
+	releasedSDKs := current.releasedSDKs(t)
 	t.Run("released SDKs with current nodes", func(t *testing.T) {
-		sdks := current.installRelease(t, released.Latest).sdks(t)
-		runCrossVersionCases(t, onePerLanguage(sdks, "python-async"), currentVersion(t))
+		runCrossVersionCases(t, releasedSDKs, currentVersion(t))
 	})
 	t.Run("current SDKs with released nodes", func(t *testing.T) {
-		runCrossVersionCases(t, onePerLanguage(current.sdks(t), "python-sync"), releasedVersion(t))
+		runCrossVersionCases(t, currentSDKs, releasedVersion(t))
 	})
-	t.Run("current SDKs below level 8", func(t *testing.T) {
-		testBelowLevel8(t, onePerLanguage(current.sdks(t), "python-sync"))
+	t.Run("both SDKs below level 8", func(t *testing.T) {
+		testBelowLevel8(t, slices.Concat(currentSDKs, releasedSDKs))
 	})
 }
 
+// releasedSDKs returns the last release's SDKs, under names that differ from those of the current ones.
+func (in installation) releasedSDKs(t *testing.T) []sdk {
+	sdks := onePerLanguage(in.installRelease(t, released.Latest).sdks(t), "python-async")
+	for i := range sdks {
+		sdks[i].name = "released " + sdks[i].name
+	}
+	return sdks
+}
+
 func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs) {
-	selected := slices.DeleteFunc(slices.Concat(cases, sessionCases), func(tc testCase) bool {
-		return !slices.Contains(crossVersionCases, tc.name)
+	t.Run("not held", func(t *testing.T) {
+		c := startCluster(t, programs, clustertest.Steady()...)
+		c.awaitFeatureLevel(t, released.Levels[released.Latest])
+		runCases(t, c, startDrivers(t, sdks, c), casesNamed(t, slices.Concat(crossVersionCases, level8Cases)))
 	})
-	require.Len(t, selected, len(crossVersionCases))
-	c := startCluster(t, programs, clustertest.Steady()...)
-	c.awaitFeatureLevel(t, released.Levels[released.Latest])
-	runCases(t, c, startDrivers(t, sdks, c), selected)
+	t.Run("held at level 7", func(t *testing.T) {
+		c := startClusterAtLevel7(t, programs)
+		runCases(t, c, startDrivers(t, sdks, c), casesNamed(t, crossVersionCases))
+	})
+}
+
+func casesNamed(t *testing.T, names []string) []testCase {
+	selected := slices.DeleteFunc(slices.Concat(cases, sessionCases), func(tc testCase) bool {
+		return !slices.Contains(names, tc.name)
+	})
+	require.Len(t, selected, len(names))
+	return selected
 }
 
 // TestReleasedVersion upgrades the last release's nodes one at a time, under the load of that
 // release's SDKs and of the current ones. Like TestConformance, it is not parallel.
 func TestReleasedVersion(t *testing.T) {
 	current := installedWithJava(t)
-	sdks := onePerLanguage(current.sdks(t), "python-async")
-	for _, old := range onePerLanguage(current.installRelease(t, released.Latest).sdks(t), "python-async") {
-		old.name = "released " + old.name
-		sdks = append(sdks, old)
-	}
+	sdks := slices.Concat(onePerLanguage(current.sdks(t), "python-async"), current.releasedSDKs(t))
 	c := startCluster(t, releasedVersion(t), clustertest.Steady()...)
 	c.awaitFeatureLevel(t, released.Levels[released.Latest])
 	drivers := startDrivers(t, sdks, c)

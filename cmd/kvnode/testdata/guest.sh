@@ -51,7 +51,6 @@ install_cluster() {
 	on n3 'grep -qx "initial-auth: true" /etc/kvonce/kvnode.yaml'
 	await . "$manual/install-token"
 	await . "$manual/install-connect"
-	kvclient auth enable # If a node of the last release was the first leader, the cluster is open.
 	export -p | grep KVCLIENT_ >client.env
 	. "$manual/install-application"
 	for host in "${hosts[@]}"; do

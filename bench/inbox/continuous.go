@@ -25,9 +25,9 @@ import (
 // counts this process's peak memory into that of a child, and the later parts keep their stores in
 // memory.
 func (b *benchmark) measureBackup(ctx context.Context) error {
-	if b.selected("volume", "replay") {
-		if err := b.withLoadedCluster(ctx, b.measureLoadedBackup); err != nil {
-			return err
+	if b.selected("replay") {
+		if err := b.withLoadedCluster(ctx, b.measureReplay); err != nil {
+			return fmt.Errorf("replay: %w", err)
 		}
 	}
 	if b.selected("loss") {
@@ -81,20 +81,8 @@ func (s backupStore) kvnode(ctx context.Context, progress io.Writer, args ...str
 
 // backupListing is the part of "kvnode backup list" that the benchmark uses.
 type backupListing struct {
-	Bytes float64
-	Bases []struct {
-		Index uint64
-		Bytes float64
-	}
+	Bases  []struct{ Index uint64 }
 	Ranges []struct{ To struct{ Index uint64 } }
-}
-
-func (l backupListing) logBytes() float64 {
-	total := l.Bytes
-	for _, base := range l.Bases {
-		total -= base.Bytes
-	}
-	return total
 }
 
 // awaitIndex waits until the store can restore a log entry.

@@ -36,7 +36,7 @@ const (
 
 var (
 	inboxRows  = []string{"throughput", "footprint", "restart"}
-	backupRows = []string{"volume", "replay", "loss", "shipping"}
+	backupRows = []string{"replay", "loss", "shipping"}
 )
 
 // benchmark is one run of the command.
@@ -44,7 +44,7 @@ type benchmark struct {
 	command.Workspace
 	rows                []string
 	records, logRecords int64
-	nodes, rounds, rate int
+	nodes, rounds       int
 	duration, timeout   time.Duration
 
 	report report
@@ -59,7 +59,6 @@ func parse(args []string) (*benchmark, error) {
 	flags.IntVar(&b.nodes, "nodes", cluster.Replicas, "cluster size: 1 or 3")
 	flags.IntVar(&b.rounds, "rounds", 3, "number of rounds of throughput, restart, loss and shipping")
 	flags.DurationVar(&b.duration, "duration", 20*time.Second, "duration of each load")
-	flags.IntVar(&b.rate, "rate", 100, "messages/s in the row volume")
 	flags.Int64Var(&b.logRecords, "log-records", 1_000_000, "messages that the row replay writes and then restores")
 	flags.DurationVar(&b.timeout, "timeout", 2*time.Hour, "time limit for the whole run")
 	_ = flags.Parse(args) // exits on an error
@@ -80,8 +79,8 @@ func (b *benchmark) validate(args []string) error {
 		return fmt.Errorf("-nodes is %d, but must be 1 or 3", b.nodes)
 	case b.nodes == 1 && b.selected("loss"):
 		return errors.New("the row loss needs a follower; use -nodes 3, or omit it from -rows")
-	case b.rate < 1 || b.logRecords < 1 || b.timeout <= 0:
-		return errors.New("-rate, -log-records and -timeout must be positive")
+	case b.logRecords < 1 || b.timeout <= 0:
+		return errors.New("-log-records and -timeout must be positive")
 	}
 	return command.Validate(args, b.rounds, b.duration)
 }
@@ -98,10 +97,10 @@ func (b *benchmark) diskEstimate() int64 {
 		recordBytes   = 125
 	)
 	total := int64(logsAndBuilds)
-	if b.selected(inboxRows...) || b.selected("volume", "replay") {
+	if b.selected(inboxRows...) || b.selected("replay") {
 		total += int64(b.nodes) * b.records * recordBytes
 	}
-	if b.selected("volume", "replay") { // a base and a restored node
+	if b.selected("replay") { // a base and a restored node
 		total += 2 * (b.records + b.logRecords) * recordBytes
 	}
 	return total

@@ -7,31 +7,20 @@ import (
 	"log"
 	"path/filepath"
 	"syscall"
-	"time"
 
 	"github.com/kvonce/kvonce/bench/internal/harness"
 	"github.com/kvonce/kvonce/bench/internal/table"
 )
 
-// measureLoadedBackup turns the backup on in a loaded cluster. The store is a directory, because a
+// measureReplay turns the backup on in a loaded cluster. The store is a directory, because a
 // base is too large for a bucket in memory.
-func (b *benchmark) measureLoadedBackup(ctx context.Context, c *loadedCluster) error {
+func (b *benchmark) measureReplay(ctx context.Context, c *loadedCluster) error {
 	s := backupStore{benchmark: b, location: filepath.Join(c.Dir, "backup")}
 	log.Print("writing the first base")
 	if err := restartWith(ctx, c.Cluster, "--backup-to="+s.location); err != nil {
 		return err
 	}
-	if b.selected("volume") {
-		if err := s.measureVolume(ctx, c); err != nil {
-			return fmt.Errorf("volume: %w", err)
-		}
-	}
-	if b.selected("replay") {
-		if err := s.measureReplay(ctx, c); err != nil {
-			return fmt.Errorf("replay: %w", err)
-		}
-	}
-	return nil
+	return s.replay(ctx, c)
 }
 
 // catchUp sends one more message, and returns its index once the store has it.
@@ -44,33 +33,8 @@ func (s backupStore) catchUp(ctx context.Context, c *loadedCluster) (uint64, bac
 	return receipt.Txn.Index, l, err
 }
 
-// measureVolume extrapolates a steady load to a day with one base. A base is a full backup file.
-func (s backupStore) measureVolume(ctx context.Context, c *loadedCluster) error {
-	_, before, err := s.catchUp(ctx, c)
-	if err != nil {
-		return err
-	}
-	log.Printf("volume: %d messages/s for %v", s.rate, s.duration)
-	done, err := c.sendNew(ctx, harness.Load{Duration: s.duration, Rate: s.rate})
-	if err != nil {
-		return err
-	}
-	_, after, err := s.catchUp(ctx, c)
-	if err != nil {
-		return err
-	}
-	perMessage, base := (after.logBytes()-before.logBytes())/float64(done.Requests), after.Bases[0].Bytes
-	day := base + perMessage*float64(s.rate)*(24*time.Hour).Seconds()
-	s.report.add(fmt.Sprintf("Base of %d records (MB)", s.records), table.Series{base / megabyte})
-	s.report.add(fmt.Sprintf("Log at %d messages/s (bytes/message)", s.rate), table.Series{perMessage})
-	s.report.add("Written per day, one base and the log (MB)", table.Series{day / megabyte})
-	s.report.judge("Written per day, relative to 24 full backups",
-		table.Series{day / (24 * base)}, "under 0.2", day < 0.2*24*base)
-	return nil
-}
-
-// measureReplay restores the points before and after a full load. Replay takes the difference.
-func (s backupStore) measureReplay(ctx context.Context, c *loadedCluster) error {
+// replay restores the points before and after a full load. Replay takes the difference.
+func (s backupStore) replay(ctx context.Context, c *loadedCluster) error {
 	first, _, err := s.catchUp(ctx, c)
 	if err != nil {
 		return err

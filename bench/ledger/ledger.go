@@ -49,17 +49,18 @@ func (b *benchmark) run(ctx context.Context) error {
 		return err
 	}
 	t := table.New("Writers", "Method", "Transfers/s", "`put_next` / this method")
-	for _, writers := range writerCounts {
+	failures := command.MeasureEach(ctx, writerCounts, func(writers int) error {
 		rates, err := b.measureMethods(ctx, writers)
 		if err != nil {
-			return err
+			return fmt.Errorf("%d writers: %w", writers, err)
 		}
 		for i, m := range methods {
 			t.Add(strconv.Itoa(writers), m.name, rates[i].String(), table.RatioOfMedians(rates[0], rates[i]))
 		}
-	}
+		return nil
+	})
 	t.Print("Transfers from one account:")
-	return nil
+	return failures
 }
 
 // measureMethods returns the rates of the methods, in their order.

@@ -20,6 +20,10 @@ func (b *benchmark) measureReplay(ctx context.Context, c *loadedCluster) error {
 	if err := restartWith(ctx, c.Cluster, "--backup-to="+s.location); err != nil {
 		return err
 	}
+	// The first base must precede the messages, or a restore would not replay them all.
+	if _, err := s.awaitIndex(ctx, c.Cluster, 1); err != nil {
+		return err
+	}
 	return s.replay(ctx, c)
 }
 

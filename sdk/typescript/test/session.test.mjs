@@ -193,7 +193,7 @@ timedTest("a holder that cannot read its key gives the lock up, and frees it aft
   const lostAt = clock.now;
   assert.equal(lostAt - to("kv")[0].at, 10_000);
   await sleep(5000);
-  assert.equal(to("txn")[1].at - lostAt, 1250);
+  assert.equal(to("txn")[1].at - lostAt, 1000);
 });
 
 timedTest("a lock that cannot be released ends its registration", async () => {

@@ -219,8 +219,8 @@ const (
 	Code_COMMAND_TOO_LARGE Code = 76
 	// The write would exceed key_space_bytes.
 	Code_KEY_SPACE_FULL Code = 77
-	// The command requires a higher feature level, or the node does not know a kind, an enum value or
-	// a setting in the request. A node can also report this before proposing the request (REFUSED).
+	// The command requires a higher feature level, or the node does not know a kind or an enum value
+	// in the request. A node can also report this before proposing the request (REFUSED).
 	Code_UNKNOWN_COMMAND Code = 78
 	// A setting is out of range.
 	Code_INVALID_SETTING Code = 79

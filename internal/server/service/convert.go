@@ -163,7 +163,7 @@ func changesOf(m *kvoncev1.SetSettings) ([]fsm.Change, error) {
 	for _, s := range m.GetSettings() {
 		setting, ok := fsm.SettingByName(s.GetName())
 		if !ok {
-			return nil, &unknownError{fmt.Sprintf("setting %.64q", s.GetName()), "is unknown"}
+			return nil, invalid("setting", "%.64q is unknown", s.GetName())
 		}
 		changes = append(changes, fsm.Change{Setting: setting, Value: s.GetValue()})
 	}

@@ -11,14 +11,14 @@ import (
 // an upgrade, so a consumer must not blame its message. The node reports it as UNKNOWN_COMMAND.
 
 // unknownError reports a part of a request that this version does not know.
-type unknownError struct{ field, reason string }
+type unknownError struct{ field string }
 
 func (e *unknownError) Error() string {
-	return fmt.Sprintf("%s %s; if the client is newer than the node, upgrade all members "+
-		"('kvclient status' shows their versions)", e.field, e.reason)
+	return fmt.Sprintf("%s is of an unknown kind; if the client is newer than the node, upgrade all members "+
+		"('kvclient status' shows their versions)", e.field)
 }
 
-func unknownKind(field string) error { return &unknownError{field, "is of an unknown kind"} }
+func unknownKind(field string) error { return &unknownError{field} }
 
 // missingOrUnknownKind returns the error for a message in which this version sees no kind.
 func missingOrUnknownKind(field string, m proto.Message) error {

@@ -118,13 +118,11 @@ func TestUnknownKindIsAnUnknownCommandAndMissingKindIsInvalid(t *testing.T) {
 func TestUnknownValueIsAnUnknownCommand(t *testing.T) {
 	compare := &kvoncev1.Compare{Key: []byte("k"), Relation: futureValue, Target: &kvoncev1.Compare_Number{}}
 	resolve := &kvoncev1.InboxCall_Resolve{Resolve: &kvoncev1.Resolve{Verdict: futureValue}}
-	settings := &kvoncev1.SetSettings{Settings: []*kvoncev1.SetSettings_Setting{{Name: "future"}}}
 	requests := map[string]*kvoncev1.Request{
 		"compare.relation": requestOfTxn(&kvoncev1.Txn{Compares: []*kvoncev1.Compare{compare}}),
 		"verdict":          requestOfCall(&kvoncev1.InboxCall{Kind: resolve}),
 		"grant.right":      requestOfGrant(&kvoncev1.Grant{Right: futureValue}),
 		"grant.space":      requestOfGrant(&kvoncev1.Grant{Right: kvoncev1.Grant_READ, Space: futureValue}),
-		`setting "future"`: requestOfCommand(&kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: settings}}),
 	}
 	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
 		c.WaitRecords()
@@ -134,5 +132,17 @@ func TestUnknownValueIsAnUnknownCommand(t *testing.T) {
 		}
 		frame := <-watchAs(t, c.Leader(), "", &kvoncev1.WatchRequest{Mode: futureValue})
 		require.Equal(t, kvoncev1.Code_UNKNOWN_COMMAND, frame.GetError().GetCode())
+	})
+}
+
+// Users type these names. After a lost attempt, UNKNOWN_COMMAND would make a labeled write wait for
+// an upgrade that never comes.
+func TestMisspelledSettingIsInvalid(t *testing.T) {
+	settings := &kvoncev1.SetSettings{Settings: []*kvoncev1.SetSettings_Setting{{Name: "max_client"}}}
+	request := requestOfCommand(&kvoncev1.Command{Kind: &kvoncev1.Command_SetSettings{SetSettings: settings}})
+	Run(t, 3, nil, func(t *testing.T, c *Cluster) {
+		c.WaitRecords()
+		c.Settled(transport.Caller{}, Put("k", "v"))
+		requireRejectedByEveryNode(t, c, request, kvoncev1.Code_INVALID_ARGUMENT, `^setting "max_client" is unknown`)
 	})
 }

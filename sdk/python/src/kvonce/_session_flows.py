@@ -1,4 +1,4 @@
-"""Loads a pickled `TxnResult` of version 0.6.0, whose lifetime names a function in this module."""
+"""Loads a pickled `TxnResult` of 0.4.0 to 0.6.0, whose lifetime names a function in this module."""
 
 from ._store.session_flows import _ephemeral_lost
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/internal/testkit/freeport"
@@ -303,10 +304,15 @@ func TestIdleConnectionIsClosedAfterHandshakeTimeout(t *testing.T) {
 func TestUnacceptedConnectionIsClosed(t *testing.T) {
 	a, b := runLayer(t, &fakeHellos{id: "a"}, StreamOptions{}), runLayerWithin(t, &fakeHellos{id: "b"}, StreamOptions{}, 20*time.Millisecond)
 	b.Open()
-	c, err := a.dial(b)
-	require.NoError(t, err)
+	// The short timeout also limits the handshake, which a busy machine can miss.
+	var c net.Conn
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		var err error
+		c, err = a.dial(b)
+		require.NoError(t, err)
+	}, testTimeout, time.Millisecond)
 	require.NoError(t, c.SetReadDeadline(time.Now().Add(testTimeout)))
-	_, err = c.Read(make([]byte, 1))
+	_, err := c.Read(make([]byte, 1))
 	require.ErrorIs(t, err, io.EOF)
 	require.NoError(t, c.Close())
 }

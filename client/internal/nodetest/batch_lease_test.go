@@ -23,7 +23,6 @@ func withLeases(t *testing.T, test func(*testing.T, *inboxFixture, *Consumer, *b
 	// On one CPU, a yield runs the other callers, however the operating system schedules threads.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		f.cluster.WaitRecords()
 		_, spy := f.spiedConsumer()
 		defer spy.stopClient()
 		c := spy.client.Consumer("c", options...)

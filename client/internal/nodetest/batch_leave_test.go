@@ -74,7 +74,6 @@ func TestRepeatedBeginIsNotBlockedByItsOwnLostCall(t *testing.T) {
 	for name, batched := range map[string]bool{"single": false, "batched": true} {
 		t.Run(name, func(t *testing.T) {
 			withInbox(t, func(t *testing.T, f *inboxFixture) {
-				f.cluster.WaitRecords()
 				outage := &beginOutage{end: make(chan struct{})}
 				client := f.connect(WithDialOptions(grpc.WithChainStreamInterceptor(outage.intercept)))
 				defer testclient.DriverOf(client).Stop()

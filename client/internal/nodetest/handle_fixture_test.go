@@ -52,7 +52,17 @@ func (c delayedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// withInbox waits for the highest feature level. Until then, a batch of leases would wait, and the
+// messages that are sent singly would overtake it.
 func withInbox(t *testing.T, test func(*testing.T, *inboxFixture)) {
+	withNewCluster(t, func(t *testing.T, f *inboxFixture) {
+		f.cluster.WaitRecords()
+		test(t, f)
+	})
+}
+
+// withNewCluster starts a test as soon as the cluster has a leader.
+func withNewCluster(t *testing.T, test func(*testing.T, *inboxFixture)) {
 	memcluster.Run(t, 1, nil, func(t *testing.T, c *memcluster.Cluster) {
 		f := &inboxFixture{t: t, cluster: c}
 		c.Leader()

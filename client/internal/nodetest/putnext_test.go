@@ -17,7 +17,6 @@ import (
 
 func TestPutNextReturnsKeysInCommitOrder(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		f.cluster.WaitRecords()
 		ctx := t.Context()
 		lock, err := f.Lock(ctx, "job")
 		require.NoError(t, err)
@@ -54,7 +53,7 @@ func TestPutNextReturnsKeysInCommitOrder(t *testing.T) {
 }
 
 func TestFirstWriteWaitsForTheFeatureLevelOfANewCluster(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
+	withNewCluster(t, func(t *testing.T, f *inboxFixture) {
 		require.Less(t, f.cluster.Leader().View().Level(), uint64(fsm.FeatureLevel))
 		f.commit(OpPutNext("log/", nil))
 	})
@@ -62,7 +61,6 @@ func TestFirstWriteWaitsForTheFeatureLevelOfANewCluster(t *testing.T) {
 
 func TestFailedComparisonHidesTheUndoneElseBranch(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		f.cluster.WaitRecords()
 		txn := f.Txn().If(Number("balance").GreaterOrEqual(1)).Else(OpPutNext("declines/", nil))
 		receipt, err := f.Consumer("c").Process(t.Context(), payment, txn)
 		requireNotApplied(t, ErrCompareFailed, err)
@@ -72,7 +70,6 @@ func TestFailedComparisonHidesTheUndoneElseBranch(t *testing.T) {
 
 func TestFailureReportsItsKeyOutsideItsText(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		f.cluster.WaitRecords()
 		ctx := t.Context()
 		f.store("log/secret", "text")
 		for want, build := range map[error]func(*Txn){

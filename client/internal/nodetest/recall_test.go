@@ -101,7 +101,6 @@ func TestRecallReturnsWhatTheFirstCallGot(t *testing.T) {
 
 func TestRecallReturnsACreatedKeyAndTheKeyOfAFailure(t *testing.T) {
 	withLocks(t, func(t *testing.T, f *inboxFixture) {
-		f.cluster.WaitRecords()
 		ctx, c := t.Context(), f.another(WithJournal(journalPath(t)))
 		first, err := c.Labeled("entry").Txn().Then(OpPutNext("log/", nil)).Commit(ctx)
 		require.NoError(t, err)

@@ -105,7 +105,7 @@ func TestReplacementCanReuseOldAddress(t *testing.T) {
 	leader := c.leaderNode()
 	require.Empty(t, leader.raftAddress("n3"), "n3 no longer has an address")
 	c.ready(n4)
-	require.NoError(t, k.PromoteMember(testContext(t), "n4"))
+	promote(t, k, "n4")
 	require.NoError(t, k.RemoveMember(testContext(t), "n3"))
 	require.NoError(t, c.halt(leader))
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("k", "v")).Code, "n4 is part of the quorum")

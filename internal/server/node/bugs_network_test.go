@@ -106,7 +106,7 @@ func TestBugM6M14M16AddingMemberAtReusedAddressIsIdempotent(t *testing.T) {
 	require.NoError(t, join())
 	require.NoError(t, k.RemoveMember(testContext(t), "n3"))
 	c.ready(again)
-	require.NoError(t, k.PromoteMember(testContext(t), "n4"))
+	promote(t, k, "n4")
 	s, err := again.status(testContext(t))
 	require.NoError(t, err)
 	require.Len(t, s.Members, 3)

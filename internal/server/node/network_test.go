@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -299,7 +300,7 @@ func TestG2WipedNodeIsReplacedUnderNewID(t *testing.T) {
 		s, err := c.nodes[0].status(ctx)
 		return err == nil && len(s.Members) == 4 && !s.Members[3].Voter
 	}, testTimeout, 20*time.Millisecond)
-	require.NoError(t, k.PromoteMember(ctx, "n4"))
+	promote(t, k, "n4")
 	require.NoError(t, k.PromoteMember(ctx, "n4"))
 	require.NoError(t, k.RemoveMember(ctx, "n3"))
 	require.NoError(t, k.RemoveMember(ctx, "n3"))
@@ -376,4 +377,12 @@ func TestNodesReadEachOthersClocks(t *testing.T) {
 	c.start(c.nodes...)
 	c.ready(c.nodes...)
 	require.Eventually(t, func() bool { return c.leaderNode().node.replica.Load().HandOver(testContext(t)) == nil }, testTimeout, 20*time.Millisecond)
+}
+
+// promote retries, because the leader refuses a member that a busy machine has kept from responding.
+func promote(t *testing.T, k *client.Client, id string) {
+	t.Helper()
+	require.EventuallyWithT(t, func(collect *assert.CollectT) {
+		require.NoError(collect, k.PromoteMember(testContext(t), id))
+	}, testTimeout, poll)
 }

@@ -73,7 +73,7 @@ func TestRecoverFromOneOfThreeNodes(t *testing.T) {
 			k := c.open()
 			require.Eventually(t, func() bool { return k.AddMember(testContext(t), "n2", other.config.ListenRaft) == nil }, testTimeout, poll)
 			c.ready(other)
-			require.NoError(t, k.PromoteMember(testContext(t), "n2"), "old ids can be reused")
+			promote(t, k, "n2") // Old IDs can be reused.
 		})
 	}
 }

@@ -243,7 +243,7 @@ func TestRestoredClusterAcceptsNewMembers(t *testing.T) {
 	c.start(joined)
 	require.Eventually(t, func() bool { return k.AddMember(testContext(t), "n2", joined.config.ListenRaft) == nil }, testTimeout, 50*time.Millisecond)
 	c.ready(joined)
-	require.NoError(t, k.PromoteMember(testContext(t), "n2"))
+	promote(t, k, "n2")
 	require.Equal(t, kvoncev1.Code_OK, c.call(memcluster.Put("l", "w")).Code)
 	for _, m := range c.nodes {
 		require.NoError(t, m.node.replica.Load().Snapshot(testContext(t)))

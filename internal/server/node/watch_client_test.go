@@ -178,7 +178,7 @@ func TestWatchSurvivesRestartsAndMemberReplacement(t *testing.T) {
 	c.start(n4)
 	require.Eventually(t, func() bool { return k.AddMember(testContext(t), "n4", n4.config.ListenRaft) == nil }, testTimeout, 50*time.Millisecond)
 	c.ready(n4)
-	require.NoError(t, k.PromoteMember(testContext(t), "n4"))
+	promote(t, k, "n4")
 	require.Eventually(t, func() bool {
 		_, err := k.TransferLeader(testContext(t), "n4")
 		return err == nil

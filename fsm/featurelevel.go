@@ -35,7 +35,9 @@ import (
 //	8  entities that last while a message waits for an operator; undeclared consumers that follow a
 //	   raise of the default retention; PutNext; LessOrEqual and GreaterOrEqual; the key of a failure;
 //	   Begin and Complete in batches
-const FeatureLevel = 8
+//	9  leases that end when their holder finishes a message or leaves it uncertain;
+//	   failures of PutNext without a detail
+const FeatureLevel = 9
 
 // MinServingLevel is the lowest feature level at which a cluster accepts requests. The state machine
 // still supports the lower levels, because old logs and continuous backups replay at their own.
@@ -134,6 +136,15 @@ const (
 	// leaseBatchLevel is the feature level from which a batch may also hold [inbox.Begin] and
 	// [inbox.Complete] calls.
 	leaseBatchLevel = 8
+)
+
+// Level 9.
+const (
+	// endedLeaseLevel is the feature level that adds the rules of [inbox.Limits.DropEndedLeases].
+	endedLeaseLevel = 9
+	// laterKeyLevel is the feature level from which [LaterKeyExists] has no [Response.Detail]. That
+	// tells the failure from those that were recorded with an earlier message, which must not change.
+	laterKeyLevel = 9
 )
 
 // Level returns the feature level, which never decreases.

@@ -62,6 +62,7 @@ func (s *State) inboxLimitsFor(kind Kind) inbox.Limits {
 	limits := s.settings.inboxLimits()
 	limits.TrackFailures = s.Level() >= retryLevel
 	limits.TrackLeases = s.Level() >= stopLevel
+	limits.DropEndedLeases = s.Level() >= endedLeaseLevel
 	if s.exemptFromQuotas(kind) {
 		limits.LiftQuotas()
 	} else {

@@ -81,6 +81,11 @@ func (b *Inbox) Decide(at Moment, limits *Limits, call *Call) Decision {
 		decision.Response.MaybeSent = false
 		decision.Response.SameSequence = false
 	}
+	if next := decision.Change.record; limits.DropEndedLeases && next != nil && next.State.finished() {
+		// The inbox retains very many of these records, and the random owner does not compress.
+		next.releaseGrant()
+		next.Lease = 0
+	}
 	return decision
 }
 

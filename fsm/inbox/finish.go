@@ -96,6 +96,9 @@ func (d *decider) abandon() Decision {
 	case record.State == Uncertain: // The call may be a retry, which must not count as another failure.
 		return d.replay(record)
 	default:
+		if d.limits.DropEndedLeases { // The holder has stopped its work.
+			next.Lease = 0
+		}
 		return d.markUncertain(&next)
 	}
 

@@ -45,6 +45,11 @@ type Limits struct {
 	//   - Dead letters have a serial number, for their version.
 	//   - A conflict does not erase the redrive of a dead letter.
 	TrackLeases bool
+	// DropEndedLeases enables the rules of feature level 9:
+	//   - A completed or stale record has no owner and no lease.
+	//   - A holder that leaves its message uncertain ends its lease, so that an operator can resolve
+	//     the message at once.
+	DropEndedLeases bool
 }
 
 // LiftQuotas raises the storage quotas that cannot be disabled so far that they reject nothing.

@@ -171,7 +171,7 @@ type Record struct {
 	// Owner is the nonce of the worker that holds or held the last grant.
 	Owner [16]byte
 	// Lease is the cluster time in milliseconds at which the last lease expires. It is 0 for an
-	// uncertain message whose lease has expired.
+	// uncertain message whose lease has ended; see also [Limits.DropEndedLeases].
 	Lease uint64
 	// Attempts is the number of grants issued for the message.
 	Attempts uint64

@@ -41,7 +41,11 @@ func (s *State) putNext(op *Op, position int, out *OpResult) *Response {
 	}
 	_, end := NextKeyRange(op.Key)
 	if later, found := s.firstLiveKey(string(key), string(end)); found {
-		return &Response{Failure: LaterKeyExists, Detail: "key", Key: []byte(later)}
+		failure := &Response{Failure: LaterKeyExists, Key: []byte(later)}
+		if s.Level() < laterKeyLevel {
+			failure.Detail = "key"
+		}
+		return failure
 	}
 	out.Keys = []KeyValue{{Key: key}}
 	return s.put(op, string(key), &record{}, out)

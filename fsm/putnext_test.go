@@ -165,3 +165,12 @@ func TestBatchRequiresTheLevelOfItsTransactions(t *testing.T) {
 		require.Equal(t, c.level, batchOf(event("a", "", 0), last).Level(), "%+v", c.txn)
 	}
 }
+
+// The node selects the message of a recorded failure by its detail.
+func TestLaterKeyFailureHasNoDetailFromLevel9(t *testing.T) {
+	for level, detail := range map[uint64]string{8: "key", 9: ""} {
+		response := worldAt(t, level).run(txn(nil, put("log/summary", ""), putNext("log/", "")))
+		require.Equal(t, LaterKeyExists, response.Failure)
+		require.Equal(t, detail, response.Detail)
+	}
+}

@@ -115,7 +115,8 @@ var messages = map[kvoncev1.Code]string{
 	kvoncev1.Code_LOCKS_SUSPENDED:   "the cluster was restored and grants no locks for another %d ms, until earlier ones have expired",
 	kvoncev1.Code_NOT_FOUND:         "the key does not exist or has expired, so there is no TTL to keep",
 	kvoncev1.Code_LATER_KEY_EXISTS: "a key with the prefix of a put_next sorts after the new key, so a reader could miss the entry; " +
-		"move the key that the error's key field names to another prefix",
+		"move the key that the error's key field names to another prefix; if it is an entry of another cluster, " +
+		"import those entries with - after the prefix instead, and restart the readers",
 
 	kvoncev1.Code_INBOX_FULL:          "inbox quota exceeded",
 	kvoncev1.Code_RESULT_TOO_LARGE:    "the result and transaction response together are too large (inbox_result_bytes=%d)",
@@ -175,6 +176,8 @@ var recordedMessages = map[kvoncev1.Code]string{
 	kvoncev1.Code_KEY_SPACE_FULL:  "the key space is full: at most %d bytes are allowed (setting key_space_bytes); deletes go on",
 	kvoncev1.Code_RESULT_TOO_LARGE: "the result, with the answer of the transaction, is too large: " +
 		"at most %d bytes are allowed (setting inbox_result_bytes): result",
+	kvoncev1.Code_LATER_KEY_EXISTS: "a key with the prefix of a put_next sorts after the new key, so a reader could miss the entry; " +
+		"move the key that the error's key field names to another prefix",
 }
 
 // outcomeTo converts an outcome to its wire form. A test checks that the enum values match.
@@ -353,10 +356,22 @@ func failureMessage(a *fsm.Response) string {
 	}
 	code := failureCodes[a.Failure]
 	text, frozen := recordedMessages[code]
-	if !frozen || a.Inbox == nil || a.Detail == fsm.DetailRefreshOwned { // No release has recorded this detail.
+	if !frozen || !mayHaveEarlierMessage(a) {
 		text = messages[code]
 	}
 	return formatLimit(text, a.Limit) + detail(a)
+}
+
+// mayHaveEarlierMessage reports whether a release may have recorded the failure while its code had the
+// text in recordedMessages.
+func mayHaveEarlierMessage(a *fsm.Response) bool {
+	switch {
+	case a.Inbox == nil, a.Detail == fsm.DetailRefreshOwned:
+		return false
+	case a.Failure == fsm.LaterKeyExists:
+		return a.Detail != ""
+	}
+	return true
 }
 
 func formatLimit(text string, limit uint64) string {

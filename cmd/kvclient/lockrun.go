@@ -27,6 +27,7 @@ type lockRun struct {
 }
 
 func (r *lockRun) run(ctx context.Context) error {
+	surviveClosedPipes()
 	c, err := r.app.open(ctx, holderName("lock"))
 	if err != nil {
 		return err

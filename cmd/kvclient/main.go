@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
-	"syscall"
 
 	"github.com/kvonce/kvonce/internal/cli"
 )
@@ -15,7 +14,7 @@ func main() {
 	// Make a panic terminate the process with a signal. By default a panic exits with code 2, which
 	// kvclient reserves for usage errors.
 	debug.SetTraceback("crash")
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := signal.NotifyContext(context.Background(), terminatingSignals()...)
 	a := &app{args: os.Args[1:], env: os.Environ(), stdin: os.Stdin, stdout: &cli.Output{Writer: os.Stdout}, stderr: os.Stderr}
 	code := a.run(ctx)
 	stop()

@@ -19,6 +19,7 @@ func (a *app) putEphemeral(ctx context.Context, key string, value []byte, ttl ti
 	if ttl = cmp.Or(ttl, defaultEphemeralTTL); ttl < time.Second {
 		return usagef("--ttl is %v, must be at least 1s with --ephemeral", ttl)
 	}
+	surviveClosedPipes()
 	starting := watchdog.New(ctx, a.timeout)
 	defer starting.End()
 	c, err := a.open(starting, holderName("put --ephemeral"), client.WithTTL(ttl))

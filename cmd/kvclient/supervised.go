@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/signal"
-	"syscall"
 	"time"
 
 	"github.com/kvonce/kvonce/client"
@@ -33,8 +31,6 @@ type permit interface {
 // only if that error is nil. Once the command has started, signals are forwarded to the command,
 // and they do not interrupt the permit's renewal or the finish callback.
 func runSupervised(ctx context.Context, p permit, args, env []string, finish func(supervise.Result) error) error {
-	// A closed standard error must not prevent the finish callback from running.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	cmd, err := supervise.Start(ctx, supervise.Config{Args: args, Env: env, Deadline: p.deadline(), Grace: p.grace()})
 	if err != nil {
 		return finish(supervise.NotStarted(supervise.ExitCannotStart, err))

@@ -22,9 +22,9 @@ are stopped if the lease is lost or kvclient dies. --timeout does not limit the 
 If the command exits after a signal such as SIGTERM and leaves descendants, they are stopped, and
 the run has failed.
 
-The next invocation retries a command that failed by itself. A retry repeats any partial effects.
-A run that is interrupted by a crash, a signal, a timeout (exit code 124) or a lost lease is
-uncertain: kvclient exits with 6 until an operator runs 'kvclient inbox resolve'.
+A run that started and did not succeed is uncertain, because it may have had side effects. Later
+invocations exit with 6 until an operator runs 'kvclient inbox resolve'. With --rerunnable, the next
+invocation retries the run instead.
 
 A job's keys last ten years, so each run needs a key that never repeats. To change that period, use
 'kvclient inbox consumer JOB --retention DURATION'.
@@ -32,13 +32,14 @@ A job's keys last ten years, so each run needs a key that never repeats. To chan
 Requires Linux or macOS.`,
 	examples: `kvclient once payouts "$(date -u +%F)" -- ./pay.sh
 kvclient once nightly-report "$(date -u +%F)" --rerunnable -- ./report.sh
-kvclient once migrate v42 --at-most-once -- psql -v ON_ERROR_STOP=1 -f v42.sql
+kvclient once migrate v42 -- psql -v ON_ERROR_STOP=1 -f v42.sql
 `,
 	prepare: func(fs *pflag.FlagSet) runner {
 		var j job
 		fs.BoolVar(&j.atMostOnce, "at-most-once", false,
-			"never retry a run that has started, unless an operator allows it with 'kvclient inbox resolve'")
-		fs.BoolVar(&j.rerunnable, "rerunnable", false, "also retry an interrupted run, because the command is safe to repeat")
+			"never retry a run that has started, unless an operator allows it; this is the default")
+		fs.BoolVar(&j.rerunnable, "rerunnable", false,
+			"retry a run that failed or was interrupted, because the command is safe to repeat")
 		fs.DurationVar(&j.lease, "lease", time.Minute,
 			"how long a crashed run stays in progress; the command tolerates a cluster outage of half this time, "+
 				"and an unresponsive leader counts as an outage of at least 3s")

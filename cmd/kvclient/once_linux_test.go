@@ -26,24 +26,23 @@ func TestOnceCommand(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
 	for name, test := range map[string]func(*testing.T, *jobFixture){
-		"concurrent runs":       testOnceConcurrentRuns,
-		"inheritance":           testOnceInheritance,
-		"terminal":              testOnceTerminal,
-		"failures":              testOnceFailures,
-		"signals":               testOnceSignals,
-		"nohup":                 testOnceNohup,
-		"long command":          testOnceLongCommand,
-		"background process":    testOnceBackgroundProcess,
-		"terminated shell":      testOnceTerminatedShell,
-		"abandoned worker":      testOnceAbandonedWorker,
-		"killed":                testOnceKilled,
-		"killed process group":  testOnceKilledGroup,
-		"killed supervisor":     testOnceKilledSupervisor,
-		"suspended":             testOnceSuspended,
-		"at most once, failure": testAtMostOnceFailure,
-		"at most once, crash":   testAtMostOnceCrash,
-		"paused":                testOncePaused,
-		"crontab":               testOnceCrontab,
+		"concurrent runs":      testOnceConcurrentRuns,
+		"inheritance":          testOnceInheritance,
+		"terminal":             testOnceTerminal,
+		"failures":             testOnceFailures,
+		"signals":              testOnceSignals,
+		"nohup":                testOnceNohup,
+		"long command":         testOnceLongCommand,
+		"background process":   testOnceBackgroundProcess,
+		"terminated shell":     testOnceTerminatedShell,
+		"abandoned worker":     testOnceAbandonedWorker,
+		"killed":               testOnceKilled,
+		"killed process group": testOnceKilledGroup,
+		"killed supervisor":    testOnceKilledSupervisor,
+		"suspended":            testOnceSuspended,
+		"resolved crash":       testOnceResolvedCrash,
+		"paused":               testOncePaused,
+		"crontab":              testOnceCrontab,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -102,11 +101,11 @@ func testOnceTerminal(t *testing.T, f *jobFixture) {
 func testOnceFailures(t *testing.T, f *jobFixture) {
 	f.script(effectScript, "--endpoints", unreachableAddress, "--timeout=100ms").requireExit(exitUnavailable, "")
 	f.script(effectScript, "--lease=24h").requireExit(exitUsage, "--lease")
-	f.once("--at-most-once", "--", "kvonce-no-such-program").requireExit(127, "next invocation retries")
-	f.once("--at-most-once", "--", "./missing").requireExit(127, "could not start")
-	f.once("--at-most-once", "--", f.dir).requireExit(126, "could not start")
+	f.once("--", "kvonce-no-such-program").requireExit(127, "next invocation retries")
+	f.once("--", "./missing").requireExit(127, "could not start")
+	f.once("--", f.dir).requireExit(126, "could not start")
 	f.script("kill -KILL $$", rerunnable).requireExit(137, "signal 9")
-	f.script("sleep 150 & echo $! > pids; exit 42").requireExit(42, "exited with code 42")
+	f.script("sleep 150 & echo $! > pids; exit 42", rerunnable).requireExit(42, "exited with code 42")
 	require.Contains(t, f.admin("inbox", "get", f.name, "key"), "exited with code 42")
 	f.script(successorScript).requireExit(0, "")
 	f.requireDoneOnce()
@@ -199,30 +198,20 @@ func testOnceSuspended(t *testing.T, f *jobFixture) {
 	f.requireDoneOnce()
 }
 
-func testAtMostOnceFailure(_ *testing.T, f *jobFixture) {
-	f.script("exit 3", "--at-most-once", shortLease).requireExit(3, "will not be retried")
-	f.script(effectScript, "--at-most-once").requireExit(exitUnknown, "kvclient inbox resolve")
-	f.script(effectScript).requireExit(exitUnknown, "UNCERTAIN")
-	f.await("the resolution", func() bool { return f.run("", "inbox", "resolve", f.name, "key", "--not-applied").code == 0 })
-	f.script(effectScript, "--at-most-once").requireExit(0, "")
-	f.requireDoneOnce()
-}
-
-func testAtMostOnceCrash(t *testing.T, f *jobFixture) {
-	p := f.running(effectScript+"; "+treeScript, "--at-most-once", shortLease)
+func testOnceResolvedCrash(t *testing.T, f *jobFixture) {
+	p := f.running(effectScript+"; "+treeScript, shortLease)
 	require.NoError(t, p.Process.Kill())
 	p.requireExit(-1, "")
 	f.takeOver(effectScript).requireExit(exitUnknown, "UNCERTAIN")
-	f.script(effectScript, "--at-most-once").requireExit(exitUnknown, "UNCERTAIN")
 	f.admin("inbox", "resolve", f.name, "key", "--applied")
 	f.requireDoneOnce()
 }
 
 func testOncePaused(_ *testing.T, f *jobFixture) {
 	f.admin("inbox", "pause", f.name)
-	f.script(effectScript, "--at-most-once").requireExit(exitLimit, "inbox resume")
+	f.script(effectScript).requireExit(exitLimit, "inbox resume")
 	f.admin("inbox", "resume", f.name)
-	p := f.running(gatedScript, "--at-most-once")
+	p := f.running(gatedScript)
 	f.admin("inbox", "pause", f.name)
 	f.proceed()
 	p.requireExit(0, "")

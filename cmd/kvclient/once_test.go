@@ -30,6 +30,6 @@ func TestOnceCommandRejectsInvalidArguments(t *testing.T) {
 
 func TestHelpForOnceCommandStatesItsLimits(t *testing.T) {
 	help := kvclient("", "help", "once").stdout
-	require.Contains(t, help, "A retry repeats any partial effects")
+	require.Contains(t, help, "it may have had side effects")
 	require.Contains(t, help, "keys last ten years")
 }

@@ -23,7 +23,7 @@ func (j *job) notGranted(err error) error {
 		e.Message = "the run is in progress elsewhere, or has crashed and its lease has not expired"
 		return &exitError{error: e, code: exitUnavailable, silent: j.quiet}
 	case errors.Is(e, client.ErrUncertain):
-		e.Message = "an earlier attempt was interrupted, or failed with --at-most-once; " + j.resolveAdvice()
+		e.Message = "an earlier attempt failed or was interrupted; " + j.resolveAdvice()
 	case errors.Is(e, client.ErrConflict):
 		e.Message = "a message consumer already uses this name and key; choose another JOB"
 	case e.Code == client.Code(kvoncev1.Code_INVALID_COMMAND.String()):
@@ -92,7 +92,7 @@ func (j *job) notRecorded(cause error) error {
 }
 
 func (j *job) resolveAdvice() string {
-	return "check its effects and, after its lease expires, use `kvclient inbox resolve " + j.identity() +
+	return "check its effects, and use `kvclient inbox resolve " + j.identity() +
 		"` with --not-applied to allow a rerun or --applied to mark it as done; that needs the operate permission"
 }
 

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"syscall"
 	"testing"
 
@@ -15,8 +14,12 @@ import (
 // payingScript has its side effect before anything interrupts it.
 const payingScript = effectScript + "; echo $PPID > supervisor; sleep 150 & echo $$ > started; wait"
 
-// interruptions holds the ways to interrupt a run. Each returns when kvclient has exited.
-var interruptions = map[string]func(f *jobFixture, flags []string){
+// unsuccessfulRuns holds the ways in which a run can end after its side effect, without a success.
+// Each returns when kvclient has exited.
+var unsuccessfulRuns = map[string]func(f *jobFixture, flags []string){
+	"the command fails": func(f *jobFixture, flags []string) {
+		f.script(effectScript+"; exit 1", flags...).requireExit(1, "exited with code 1")
+	},
 	"kvclient is killed": func(f *jobFixture, flags []string) {
 		p := f.running(payingScript, flags...)
 		require.NoError(f.t, p.Process.Kill())
@@ -61,39 +64,57 @@ var interruptions = map[string]func(f *jobFixture, flags []string){
 	},
 }
 
-func TestInterruptedJobDoesNotRepeatUnlessItIsRerunnable(t *testing.T) {
+func TestUnsuccessfulJobDoesNotRepeatUnlessItIsRerunnable(t *testing.T) {
 	slow.Test(t)
 	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
-	for name, interrupt := range interruptions {
+	for name, run := range unsuccessfulRuns {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f := newJobFixture(t, c)
-			interrupt(f, []string{shortLease})
-			f.takeOver(effectScript).requireExit(exitUnknown, "UNCERTAIN: an earlier attempt was interrupted")
+			run(f, []string{shortLease})
+			f.takeOver(effectScript).requireExit(exitUnknown, "UNCERTAIN: an earlier attempt failed or was interrupted")
 			f.script(effectScript, rerunnable).requireExit(exitUnknown, "UNCERTAIN")
 			require.Equal(t, "ran\n", f.read("effects"))
 		})
 		t.Run(name+", rerunnable", func(t *testing.T) {
 			t.Parallel()
 			f := newJobFixture(t, c)
-			interrupt(f, []string{shortLease, rerunnable})
+			run(f, []string{shortLease, rerunnable})
 			f.takeOver(effectScript, rerunnable).requireExit(0, "")
 			require.Equal(t, "ran\nran\n", f.read("effects"))
 		})
 	}
 }
 
-func TestJobThatFailsByItselfIsRetried(t *testing.T) {
+func TestFailedJobCanBeResolvedAtOnce(t *testing.T) {
 	slow.Test(t)
 	f := newJobFixture(t, clustertest.Start(t, localcluster.Config{Nodes: 1}))
-	f.once("--", "./missing").requireExit(127, "the next invocation retries it")
-	for _, code := range []int{1, 123, 125, 128} {
-		f.script(fmt.Sprint("exit ", code)).requireExit(code, "the next invocation retries it")
+	for _, flags := range [][]string{{"--lease=1h"}, {"--lease=1h", "--at-most-once"}} {
+		f.script("exit 1", flags...).requireExit(1, "it will not be retried")
+		f.script(effectScript, flags...).requireExit(exitUnknown, "kvclient inbox resolve")
+		f.admin("inbox", "resolve", f.name, "key", "--not-applied")
 	}
-	f.script("exit 129", shortLease).requireExit(129, "it will not be retried")
-	f.await("the resolution", func() bool { return f.run("", "inbox", "resolve", f.name, "key", "--not-applied").code == 0 })
 	f.script(effectScript).requireExit(0, "")
 	f.requireDoneOnce()
+}
+
+// These are the two upgrade steps for a job that must be retried until its database is ready.
+func TestJobCanWaitForAPrecondition(t *testing.T) {
+	slow.Test(t)
+	c := clustertest.Start(t, localcluster.Config{Nodes: 1})
+	for name, line := range map[string]string{
+		"rerunnable":    `"$0" once "$1" key --rerunnable -- sh -c "test -e proceed && $2"`,
+		"outside check": `test -e proceed && "$0" once "$1" key -- sh -c "$2"`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newJobFixture(t, c)
+			invocation := func() *jobProcess { return f.process("sh", "-c", line, f.path, f.name, effectScript) }
+			invocation().requireExit(1, "")
+			f.proceed()
+			invocation().requireExit(0, "")
+			f.requireDoneOnce()
+		})
+	}
 }
 
 func TestJobWhoseSuccessIsNotRecordedDoesNotRepeat(t *testing.T) {

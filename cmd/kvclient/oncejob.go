@@ -11,9 +11,6 @@ import (
 	"github.com/kvonce/kvonce/internal/cli/watchdog"
 )
 
-// exitTimedOut is the code with which timeout(1) reports that it has stopped its command.
-const exitTimedOut = 124
-
 // signalledCloseTimeout is less than the 10 s that Docker allows between SIGTERM and SIGKILL.
 const signalledCloseTimeout = 8 * time.Second
 
@@ -25,13 +22,14 @@ type job struct {
 	args      []string
 	lease     time.Duration
 	quiet     bool
-	// These flags select which unsuccessful runs are retried; see mayRetry.
-	atMostOnce, rerunnable bool
+	// rerunnable declares that the command is safe to repeat. atMostOnce only names the default.
+	rerunnable, atMostOnce bool
 }
 
 // run executes the job. It does not use app.withClient, because that method applies --timeout to
 // its whole callback and may call the callback twice.
 func (j *job) run(ctx context.Context) error {
+	surviveClosedPipes()
 	starting := watchdog.New(ctx, j.app.timeout)
 	defer starting.End()
 	c, err := j.app.open(starting, "kvclient once")
@@ -92,16 +90,9 @@ func (j *job) consumer(c *client.Client) *client.Consumer {
 	return c.Consumer(j.name, client.WithLease(j.lease), client.WithExternal(0))
 }
 
-// mayRetry reports whether the next invocation may repeat a run that did not succeed.
-func (j *job) mayRetry(result supervise.Result) bool {
-	switch {
-	case j.rerunnable || result.NotStarted:
-		return true
-	case j.atMostOnce:
-		return false
-	}
-	return !result.Interrupted() && result.Code != exitTimedOut
-}
+// mayRetry reports whether the next invocation may repeat a run that did not succeed. A command's
+// failure never proves that it had no side effect.
+func (j *job) mayRetry(result supervise.Result) bool { return j.rerunnable || result.NotStarted }
 
 // message returns the inbox message for this run. The message omits the command line, which may
 // contain secrets, differ between machines, or be corrected before a retry.

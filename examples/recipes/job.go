@@ -10,7 +10,9 @@ import (
 )
 
 // Hourly tries to complete job once in each hour, on any instance that calls it, until ctx is done.
-// It does not catch up on past hours. An attempt that fails or crashes is repeated, with its side effects.
+// It does not catch up on past hours. A run that fails or crashes may have had side effects, so it waits
+// for an operator, unless its error is wrapped with [client.NotSent]. If the job is safe to repeat,
+// remove WithExternal from runHour.
 // Runs are remembered for 14 days by default, so raise the consumer's retention for a longer period.
 //
 // The job must take its hour from w.Message.Key instead of the clock, and stop when its context is
@@ -24,7 +26,7 @@ func Hourly(ctx context.Context, c *client.Client, name string, job client.Handl
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(time.Minute): // Within the hour, the next attempt takes over a failed or crashed run.
+		case <-time.After(time.Minute):
 		}
 	}
 }
@@ -33,7 +35,7 @@ func runHour(ctx context.Context, c *client.Client, name string, now time.Time, 
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Minute) // the limit for one attempt
 	defer cancel()
 	hour := now.UTC().Truncate(time.Hour).Format(time.RFC3339) // the same in every time zone
-	runs := c.Consumer(name, client.WithLease(time.Minute), client.WithExtension())
+	runs := c.Consumer(name, client.WithLease(time.Minute), client.WithExtension(), client.WithExternal(0))
 	_, err := runs.Handle(ctx, client.Message{Key: hour}, job)
 	return err
 }

@@ -46,8 +46,8 @@ func TestRecipes(t *testing.T) {
 	t.Run("a debit and a decline are final", s.debits)
 	t.Run("a busy counter expires", s.busyCounter)
 	t.Run("clocks and time zones differ", s.differentClocks)
-	t.Run("a failed run is retried", s.failedRun)
-	t.Run("a crashed run is taken over", s.crashedRun)
+	t.Run("a failed run waits for an operator", s.failedRun)
+	t.Run("a run that did nothing is retried", s.unsentRun)
 	t.Run("a run that ends during shutdown is recorded", s.shutdown)
 }
 
@@ -100,25 +100,32 @@ func (s instances) failedRun(t *testing.T) {
 	var runs runLog
 	var meanwhile error
 	failure := errors.New("the database is down")
-	err := runHour(t.Context(), s[0], "failing", noon, func(context.Context, *client.Work) ([]byte, error) {
+	err := runHour(t.Context(), s[0], "failing", noon, func(ctx context.Context, _ *client.Work) ([]byte, error) {
+		record, err := s[1].Inbox().Message(ctx, "failing", noonKey)
+		require.NoError(t, err)
+		require.True(t, record.External, "a crash at this point must leave the run uncertain")
 		meanwhile = runHour(t.Context(), s[1], "failing", noon, runs.job)
 		return nil, failure
 	})
 	require.ErrorIs(t, err, failure)
 	require.ErrorIs(t, meanwhile, client.ErrInProgress)
-	s.takeOver(t, "failing")
-}
 
-func (s instances) crashedRun(t *testing.T) {
-	_, _, err := s[0].Consumer("crashing", client.WithLease(time.Second)).Begin(t.Context(), client.Message{Key: noonKey})
+	require.ErrorIs(t, runHour(t.Context(), s[1], "failing", noon, runs.job), client.ErrUncertain)
+	require.Empty(t, runs)
+	_, err = s[1].Inbox().ResolveNotApplied(t.Context(), "failing", noonKey)
 	require.NoError(t, err)
-	s.takeOver(t, "crashing")
+	require.NoError(t, runHour(t.Context(), s[1], "failing", noon, runs.job))
+	require.Equal(t, runLog{noonKey}, runs)
 }
 
-func (s instances) takeOver(t *testing.T, name string) {
+func (s instances) unsentRun(t *testing.T) {
+	failure := errors.New("the database refused the connection")
+	err := runHour(t.Context(), s[0], "unsent", noon, func(context.Context, *client.Work) ([]byte, error) {
+		return nil, client.NotSent(failure)
+	})
+	require.ErrorIs(t, err, failure)
 	var runs runLog
-	require.Eventually(t, func() bool { return runHour(t.Context(), s[1], name, noon, runs.job) == nil },
-		2*time.Minute, 50*time.Millisecond)
+	require.NoError(t, runHour(t.Context(), s[1], "unsent", noon, runs.job))
 	require.Equal(t, runLog{noonKey}, runs)
 }
 

@@ -118,16 +118,9 @@ func (c *Command) Wait() Result {
 		return Result{Code: exitSignalBase + int(syscall.SIGKILL), Survivors: c.killOrphans(),
 			Failure: fmt.Sprintf("lost its supervisor process (%v)", c.supervisor.ProcessState)}
 	}
-	switch {
-	case result.Background:
+	if result.Background {
 		if sig, ok := c.awaitTermination(); ok {
 			return c.stopRemaining(sig)
-		}
-	case result.Failure != "" && !result.NotStarted && !result.Interrupted():
-		// A command that handles a signal can exit with any code.
-		if sig, ok := c.awaitTermination(); ok {
-			result.Terminated = true
-			result.Failure += fmt.Sprintf(" after signal %d (%[1]v)", sig)
 		}
 	}
 	return result

@@ -50,19 +50,11 @@ type Result struct {
 	// Expired reports that the command was interrupted by the deadline, regardless of its exit
 	// code.
 	Expired bool
-	// Terminated reports that a failed command had been asked to stop by a signal to the caller.
-	Terminated bool
 	// Background reports that a successful command left processes running.
 	Background bool
 	// Survivors lists the processes that SIGKILL did not terminate, such as processes that belong
 	// to another user.
 	Survivors []int
-}
-
-// Interrupted reports whether a failed command was stopped, instead of exiting by itself. A shell
-// reports a child that a signal has ended with the same codes as [Result.Code].
-func (r Result) Interrupted() bool {
-	return r.Expired || r.Terminated || r.Code > exitSignalBase
 }
 
 // NotStarted returns the result for a command that could not start because of err.

@@ -220,9 +220,9 @@ func checkLostRaces(t *testing.T, f *fixture) {
 }
 
 func checkOnce(_ *testing.T, f *fixture) {
-	f.requireExit(42, f.once("retried", "exit 42"))
-	f.requireExit(0, f.once("retried", "true"))
-	f.requireExit(0, f.once("retried", "exit 42"))
-	f.requireExit(42, f.once("uncertain", "exit 42", "--at-most-once"))
-	f.requireExit(6, f.once("uncertain", "true", "--at-most-once"))
+	f.requireExit(42, f.once("retried", "exit 42", "--rerunnable"))
+	f.requireExit(0, f.once("retried", "true", "--rerunnable"))
+	f.requireExit(0, f.once("retried", "exit 42", "--rerunnable"))
+	f.requireExit(42, f.once("uncertain", "exit 42"))
+	f.requireExit(6, f.once("uncertain", "true"))
 }

@@ -20,6 +20,7 @@ func TestCommandLineEdgeCasesOnCluster(t *testing.T) {
 	c := clustertest.Start(t, localcluster.Config{Flags: clustertest.Steady()})
 	for name, test := range map[string]func(*testing.T, *localcluster.Cluster){
 		"reading standard input prints a hint":       testStdinHint,
+		"omitted value needs input":                  testOmittedValueWithEmptyInput,
 		"missing previous value is distinct from OK": testPreviousValues,
 		"failure to write output is an error":        testOutputOnFullDisk,
 		"long list is printed completely":            testLongList,
@@ -45,6 +46,22 @@ func testStdinHint(t *testing.T, c *localcluster.Cluster) {
 	require.Equal(t, result{exitOK, "OK\n", ""}, b.run("two\n", "put", "one", ""))
 	require.Equal(t, result{exitOK, "", ""}, b.run("", "get", "one"))
 	require.Empty(t, b.run("two\n", "put", "one", "-o", "json").stderr, "with JSON output, stderr must contain only errors")
+}
+
+func testOmittedValueWithEmptyInput(t *testing.T, c *localcluster.Cluster) {
+	b := newBinary(t, c)
+	b.mustRun("", "put", "region", "west")
+	for _, args := range [][]string{{"put", "region"}, {"put", "region", "-ojson"}, {"put", "region", "--"}} {
+		r := b.run("", args...)
+		require.Equal(t, exitUsage, r.code, args)
+		require.Contains(t, r.stderr, "VALUE is missing, and standard input is empty")
+		require.Equal(t, "west", b.mustRun("", "get", "region"))
+	}
+	for _, empty := range []string{"-", ""} {
+		b.mustRun("west", "put", "region")
+		b.mustRun("", "put", "region", empty)
+		require.Empty(t, b.mustRun("", "get", "region"))
+	}
 }
 
 func testPreviousValues(t *testing.T, c *localcluster.Cluster) {

@@ -43,7 +43,7 @@ func (a *app) readStdin(what string) ([]byte, error) {
 // argument is "-" and does not follow "--", the value is read from standard input. If the argument
 // is missing, the value is also read from standard input, but a hint is printed. A missing argument
 // may be caused by an empty shell variable, in which case the command would consume the input of an
-// enclosing loop.
+// enclosing loop, or erase the value if there is no input.
 func (a *app) value(args []string, literal bool) ([]byte, error) {
 	switch {
 	case len(args) > 1 && (args[1] != "-" || literal):
@@ -54,15 +54,19 @@ func (a *app) value(args []string, literal bool) ([]byte, error) {
 		return nil, usagef("VALUE is missing, and standard input is a terminal")
 	}
 	a.hint("reading the value of %s from standard input; pass - to silence this note, or \"\" for an empty value", quoted(args[0]))
-	return a.readStdin("the value")
+	value, err := a.readStdin("the value")
+	if err == nil && len(value) == 0 {
+		return nil, usagef(`VALUE is missing, and standard input is empty; pass - to accept empty input, or "" for an empty value`)
+	}
+	return value, err
 }
 
 var putCommand = &command{
 	name: "put", args: "KEY [VALUE]", summary: "Set the value of a key.",
-	details: `Reads the value from standard input if VALUE is - or omitted.
+	details: `Reads the value from standard input if VALUE is - or omitted. Only - accepts empty input.
 
-With --ephemeral, kvclient keeps running. On SIGINT or SIGTERM it deletes the key and exits with 0.
-It exits with 5 if the key expires, or if another client deletes or changes it.`,
+With --ephemeral, kvclient keeps running. On SIGHUP, SIGINT, SIGQUIT or SIGTERM it deletes the key
+and exits with 0. It exits with 5 if the key expires, or if another client deletes or changes it.`,
 	examples: "kvclient put greeting olá\nkvclient put --ttl 10m session/7 open\nkvclient put --ephemeral services/api/1 10.0.0.7:8080\n" +
 		"date | kvclient put now -\nkvclient put minus -- -  # stores a literal hyphen\n",
 	minArgs: 1, maxArgs: 2, writes: true,

@@ -101,13 +101,11 @@ func printJSON[T, Object any](a *app, e envelope, all iter.Seq2[T, error], objec
 	defer items.close()
 	var before, after, separator string
 	flush := func() error {
-		defer a.watchdog.Pause()()
 		if before == "" {
 			before, after = e.split()
 			a.print(before)
 		}
-		_, err := io.Copy(a.stdout, items.reader())
-		return cmp.Or(a.outputErr(), err)
+		return a.printSpool(&items)
 	}
 	for x, err := range all {
 		if err != nil {

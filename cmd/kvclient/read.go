@@ -1,10 +1,7 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"iter"
-	"math"
 	"strings"
 	"time"
 
@@ -12,7 +9,6 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/cli"
-	"github.com/kvonce/kvonce/internal/wire/kvjson"
 )
 
 // readFlags holds the consistency flags of read commands such as get and list.
@@ -20,6 +16,8 @@ type readFlags struct {
 	consistency string
 	maxAge      time.Duration
 	consistent  bool
+	// given reports whether a flag was set. It is nil unless the command lists keys.
+	given func(flag string) bool
 }
 
 func (r *readFlags) defineConsistency(fs *pflag.FlagSet) {
@@ -35,7 +33,9 @@ func (r *readFlags) define(fs *pflag.FlagSet) {
 
 func (r *readFlags) defineForListing(fs *pflag.FlagSet) {
 	r.define(fs)
-	fs.BoolVar(&r.consistent, "consistent", false, "read all keys at one revision, however many there are")
+	r.given = fs.Changed
+	fs.BoolVar(&r.consistent, "consistent", false,
+		"read all keys at one revision; the default with --values, unless --limit or --reverse is given")
 }
 
 func (r *readFlags) options() ([]client.ReadOption, error) {
@@ -46,8 +46,6 @@ func (r *readFlags) options() ([]client.ReadOption, error) {
 		return nil, usagef("--max-age requires --consistency serializable")
 	case r.consistent && r.consistency != "linearizable":
 		return nil, usagef("--consistent requires --consistency linearizable")
-	case r.consistent:
-		return []client.ReadOption{client.Consistent()}, nil
 	case r.consistency == "linearizable":
 		return nil, nil
 	case r.maxAge > 0:
@@ -63,7 +61,7 @@ var getCommand = &command{
 	prepare: func(fs *pflag.FlagSet) runner {
 		var r readFlags
 		r.defineForListing(fs)
-		fs.Lookup("consistent").Usage = "with --prefix, read all keys at one revision, however many there are"
+		fs.Lookup("consistent").Usage = "with --prefix, read all keys at one revision; the default for a linearizable read"
 		prefix := fs.Bool("prefix", false, "print all keys that start with KEY, with their values")
 		return func(ctx context.Context, a *app, args []string) error {
 			if *prefix {
@@ -95,8 +93,11 @@ func (a *app) get(ctx context.Context, key string, r readFlags) error {
 var listCommand = &command{
 	name: "list", args: "[PREFIX]", summary: "List the keys that start with a prefix, in byte order.",
 	details: `PREFIX is literal: * is not a wildcard. With -o table, VALUE is empty unless you pass --values.
-Keys are read in pages, so a list is not a snapshot unless you pass --consistent.`,
-	examples: "kvclient list\nkvclient list session/ --values --limit 20\nkvclient list accounts/ --values --consistent\n" +
+
+With --values, a linearizable listing is a snapshot of one revision, and is printed once it is
+complete. Other listings, and those with --limit or --reverse, are printed page by page. Each page
+then has its own revision, unless you pass --consistent.`,
+	examples: "kvclient list\nkvclient list session/ --values --limit 20\nkvclient list accounts/ --values\n" +
 		"kvclient list session/ --count\nkvclient list orders/ --reverse --limit 1\n" +
 		"kvclient list orders/ --after orders/1041\n",
 	minArgs: 0, maxArgs: 1,
@@ -126,155 +127,4 @@ Keys are read in pages, so a list is not a snapshot unless you pass --consistent
 			return l.printPrefix(ctx, prefix)
 		}
 	},
-}
-
-func (l *listing) printPrefix(ctx context.Context, prefix string) error {
-	options, err := l.flags.options()
-	if err != nil {
-		return err
-	}
-	l.prefix = prefix
-	if !l.values {
-		options = append(options, client.KeysOnly())
-	}
-	if l.count {
-		options = append(options, client.CountOnly())
-	}
-	if l.reverse {
-		options = append(options, client.Reverse())
-	}
-	if l.limit > 0 {
-		options = append(options, client.Limit(l.limit))
-	}
-	start, end := l.keyRange()
-	return l.withReadClient(ctx, func(ctx context.Context, c *client.Client) error {
-		return l.printPages(c.Pages(ctx, start, end, options...))
-	})
-}
-
-// keyRange returns the range of the keys that have the prefix and follow --after in the listing.
-func (l *listing) keyRange() (start, end string) {
-	switch {
-	case l.after == "":
-		return l.prefix, client.PrefixEnd(l.prefix)
-	case l.reverse:
-		return l.prefix, l.after
-	}
-	return l.after + "\x00", client.PrefixEnd(l.prefix)
-}
-
-// listing prints a list of keys, or their number.
-type listing struct {
-	*app
-	prefix  string
-	after   string
-	values  bool
-	count   bool
-	reverse bool
-	limit   uint64
-	flags   readFlags
-	oldest  client.Page // the page with the lowest log index
-}
-
-func (l *listing) printPages(pages iter.Seq2[client.Page, error]) error {
-	if l.count {
-		return l.printCount(pages)
-	}
-	switch l.output {
-	case "json":
-		// The oldest page's metadata precedes the keys, and any serializable page can be the oldest.
-		// A consistent listing holds a snapshot on the node, so it should not wait for a slow reader.
-		e := envelope{name: "keys", deferred: l.flags.consistency == "serializable" || l.flags.consistent,
-			others: func() fields { return fields{}.age(l.oldest.Age).meta(l.oldest.Meta) }}
-		return printJSON(l.app, e, l.keys(pages), func(kv *client.KeyValue) kvjson.ListedKey {
-			return kvjson.NewListedKey(wireKeyValue(*kv), l.values)
-		})
-	case "table":
-		return printTable(l.app, "KEY REVISION VERSION VALUE", l.keys(pages), func(kv *client.KeyValue) []string {
-			return []string{quoted(kv.Key), number(kv.ModRevision), number(kv.Version), quoted(string(kv.Value))}
-		})
-	}
-	return l.printPlain(pages)
-}
-
-// printPlain prints each page with one write, as soon as it arrives.
-func (l *listing) printPlain(pages iter.Seq2[client.Page, error]) error {
-	for page, err := range l.untilLimit(pages) {
-		if err = cmp.Or(err, l.outputErr()); err != nil {
-			return err
-		}
-		var lines strings.Builder
-		for _, kv := range page.KeyValues {
-			lines.WriteString(quoted(kv.Key))
-			if l.values {
-				lines.WriteString("\t" + quoted(string(kv.Value)))
-			}
-			lines.WriteByte('\n')
-		}
-		l.print(lines.String())
-	}
-	return nil
-}
-
-func (l *listing) printCount(pages iter.Seq2[client.Page, error]) error {
-	var count uint64
-	for page, err := range l.untilLimit(pages) {
-		if err != nil {
-			return err
-		}
-		count += page.Count
-	}
-	return l.printResult(number(count)+"\n", fields{"count": count}.age(l.oldest.Age), l.oldest.Meta)
-}
-
-// keys iterates over the keys of untilLimit.
-func (l *listing) keys(pages iter.Seq2[client.Page, error]) iter.Seq2[client.KeyValue, error] {
-	return func(yield func(client.KeyValue, error) bool) {
-		for page, err := range l.untilLimit(pages) {
-			if err != nil {
-				yield(client.KeyValue{}, err)
-				return
-			}
-			for _, kv := range page.KeyValues {
-				if !yield(kv, nil) {
-					return
-				}
-			}
-		}
-	}
-}
-
-// untilLimit ends the pages at --limit, and applies --timeout to each of them.
-func (l *listing) untilLimit(pages iter.Seq2[client.Page, error]) iter.Seq2[client.Page, error] {
-	return func(yield func(client.Page, error) bool) {
-		limit := cmp.Or(l.limit, math.MaxUint64)
-		var count uint64
-		for page, err := range pages {
-			if err != nil {
-				yield(client.Page{}, err)
-				return
-			}
-			if l.oldest.Node == "" || page.Index < l.oldest.Index {
-				l.oldest = page
-			}
-			l.watchdog.Renew()
-			page = firstKeysOf(page, limit-count)
-			count += page.Count
-			if !yield(page, nil) || count == limit {
-				return
-			}
-		}
-		if count == 0 {
-			l.hintIfPattern(l.prefix)
-		}
-	}
-}
-
-// firstKeysOf shortens a page to at most n keys.
-func firstKeysOf(page client.Page, n uint64) client.Page {
-	if page.Count > n {
-		page.Count, page.More = n, false
-		page.KeyValues = page.KeyValues[:min(n, uint64(len(page.KeyValues)))]
-	}
-	return page
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"io"
 	"math"
 	"os"
@@ -45,6 +46,13 @@ func (s *spool) writeFile() (err error) {
 
 // reader returns everything that was written, and consumes the buffer.
 func (s *spool) reader() io.Reader { return s.fileFollowedBy(&s.Buffer) }
+
+// printSpool prints everything that was written, and consumes the buffer.
+func (a *app) printSpool(s *spool) error {
+	defer a.watchdog.Pause()()
+	_, err := io.Copy(a.stdout, s.reader())
+	return cmp.Or(a.outputErr(), err)
+}
 
 func (s *spool) fileFollowedBy(rest io.Reader) io.Reader {
 	if s.file == nil {

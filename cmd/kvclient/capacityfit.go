@@ -214,6 +214,7 @@ func (f *clusterFit) notes() []string {
 			notes = append(notes, fmt.Sprintf(format, args...))
 		}
 	}
+	add(f.firstQuota() != f.quota.Resource, "The cluster warns: %s.", f.quotaWarning.GetMessage())
 	add(f.capNote != "", "%s", f.capNote)
 	add(f.quota.Rate > quotaExcess*f.hardware.Rate,
 		"The quotas allow more than fits, so %s may fill first. This command never lowers a quota.", describeLimit(f.hardware))
@@ -257,16 +258,29 @@ func (a *app) printFit(f *clusterFit) error {
 			a.printf("        the cluster's %s already exceeds this; see below\n", e.By)
 		}
 	}
-	if f.quota.Rate == 0 {
-		a.printf("quotas  %s is too low at any rate\n", f.quota.Resource)
-	} else {
-		a.printf("quotas  %s fills first, at %s\n", f.quota.Resource, describeRates(f.traffic.at(f.quota.Rate)))
-	}
+	a.printQuotas(f)
 	a.printRaises(f)
 	for _, note := range f.notes() {
 		a.printf("\n%s\n", note)
 	}
 	return nil
+}
+
+// firstQuota returns the quota that fills first. The plan covers only the quotas that depend on the
+// rate of messages, so a warning about what the cluster really stores takes precedence.
+func (f *clusterFit) firstQuota() string { return cmp.Or(quotaOf(f.quotaWarning), f.quota.Resource) }
+
+func (a *app) printQuotas(f *clusterFit) {
+	allowed := describeRates(f.traffic.at(f.quota.Rate))
+	switch first := f.firstQuota(); {
+	case first != f.quota.Resource:
+		a.printf("quotas  %s fills first; see below\n", first)
+		a.printf("        %s allows %s\n", f.quota.Resource, allowed)
+	case f.quota.Rate == 0:
+		a.printf("quotas  %s is too low at any rate\n", first)
+	default:
+		a.printf("quotas  %s fills first, at %s\n", first, allowed)
+	}
 }
 
 func (a *app) printRaises(f *clusterFit) {
@@ -300,7 +314,7 @@ func (f *clusterFit) fields() fields {
 		"messages_per_second": w.PerSecond, "http_keys_per_second": w.HTTPPerSecond, "entities": uint64(w.Entities),
 		"retention_ms": w.Retention.Milliseconds(), "http_retention_ms": w.HTTPRetention.Milliseconds(),
 		"limited_by": fields{"resource": f.hardware.Resource, "node": f.hardware.Member},
-		"first_quota": fields{"name": f.quota.Resource, "messages_per_second": allowed.PerSecond,
+		"first_quota": fields{"name": f.firstQuota(), "messages_per_second": allowed.PerSecond,
 			"http_keys_per_second": allowed.HTTPPerSecond},
 		"settings": byName(f.raises), "fits": f.hardware.Rate > 0, "applied": f.applied, "notes": f.notes(),
 		"exceeded": f.excesses()}

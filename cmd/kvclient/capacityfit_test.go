@@ -207,3 +207,18 @@ func TestCapacityReportsTrafficAndDataThatDoNotFit(t *testing.T) {
 	require.NotContains(t, full, "traffic does not fit")
 	require.Regexp(t, `(?s)"by": ?"data".*"fits": ?true`, report("json", 30e6, 0))
 }
+
+func TestCapacityAndStatusNameTheSameFirstQuota(t *testing.T) {
+	const forecast = "at its recent growth, quota key_space_bytes will be full in 59 minutes"
+	n1, n2 := sizedNode("n1", 8e9, 100e9), sizedNode("n2", 8e9, 100e9)
+	n2.Warnings = []*kvoncev1.Warning{{Name: "disk_full_soon"}, {Name: "key_space_bytes_full_soon", Message: forecast},
+		{Name: "inbox_records_projected"}}
+	fit := mustFit(t, shippedSurvey(n1, n2))
+
+	a, text := listingApp(t, "plain")
+	require.NoError(t, a.printFit(fit))
+	require.Contains(t, text.String(), "quotas  key_space_bytes fills first")
+	require.Contains(t, text.String(), "inbox_records allows 9.9 messages/s")
+	require.Contains(t, text.String(), forecast)
+	require.Equal(t, "key_space_bytes", fit.fields()["first_quota"].(fields)["name"])
+}

@@ -27,6 +27,7 @@ type survey struct {
 	used                       map[fsm.Setting]float64
 	projected                  map[fsm.Setting]float64 // the usage that the current traffic leads to
 	retention, entityRetention time.Duration           // 0 if there are no records or no entities
+	quotaWarning               *kvoncev1.Warning       // the most urgent one, or nil
 }
 
 // surveyCluster fails unless every member reports its size.
@@ -119,6 +120,7 @@ func checkSizes(statuses []*kvoncev1.StatusResponse) error {
 
 func newSurvey(statuses []*kvoncev1.StatusResponse) *survey {
 	s := &survey{used: map[fsm.Setting]float64{}, projected: map[fsm.Setting]float64{}}
+	s.quotaWarning = firstQuotaWarning(statuses)
 	newest := statuses[0]
 	for _, status := range statuses {
 		s.Members = append(s.Members, memberSize(status, statuses))

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	"github.com/kvonce/kvonce/fsm"
@@ -41,7 +40,7 @@ func warningsOf(s *kvoncev1.StatusResponse, quotaMessages map[string]string) (li
 	}
 	for _, w := range s.GetWarnings() {
 		message := cmp.Or(quotaMessages[w.GetName()], w.GetMessage())
-		if isAboutQuota(w.GetName()) {
+		if quotaOf(w) != "" {
 			quotaMessages[w.GetName()] = message
 		}
 		list = append(list, message+" ["+w.GetName()+"]")
@@ -49,10 +48,28 @@ func warningsOf(s *kvoncev1.StatusResponse, quotaMessages map[string]string) (li
 	return list
 }
 
-func isAboutQuota(warning string) bool {
-	return slices.ContainsFunc(fsm.SettingInfos(), func(s fsm.SettingInfo) bool {
-		return warning == s.Name || strings.HasPrefix(warning, s.Name+"_")
-	})
+// quotaOf returns the name of the quota that a warning is about, or "".
+func quotaOf(w *kvoncev1.Warning) string {
+	for _, suffix := range []string{"", "_full_soon", "_filling", "_projected"} {
+		name := strings.TrimSuffix(w.GetName(), suffix)
+		if _, isSetting := fsm.SettingByName(name); isSetting {
+			return name
+		}
+	}
+	return ""
+}
+
+// firstQuotaWarning returns the most urgent warning about a quota, which the status prints first. It
+// returns nil if there is none.
+func firstQuotaWarning(statuses []*kvoncev1.StatusResponse) *kvoncev1.Warning {
+	for _, status := range statuses {
+		for _, w := range status.GetWarnings() {
+			if quotaOf(w) != "" {
+				return w
+			}
+		}
+	}
+	return nil
 }
 
 func splitCluster(s *kvoncev1.StatusResponse) bool { return s.GetConflictingCluster() != "" }

@@ -59,6 +59,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} keeps rejecting messages, because an inbox quota is full."
+      - alert: KvonceQuotaFull
+        expr: |
+          sum by (job, name) (rate(kvonce_quota_rejections_total{name=~"key_space_bytes|max_clients|total_answer_bytes"}[2m])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} keeps rejecting writes, because {{ $labels.name }} is full."
       - alert: KvonceFullSoon
         expr: |
           (min by (job, name) (kvonce_full_in_seconds{name!="disk"}) or kvonce_full_in_seconds{name="disk"}) < 6 * 3600
@@ -147,6 +154,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of its {{ $labels.name }} quota. Requests that exceed it are rejected."
+      - alert: KvonceClientQuotaFull
+        expr: |
+          sum by (job, name) (rate(kvonce_quota_rejections_total{name!~"key_space_bytes|max_clients|total_answer_bytes"}[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} keeps rejecting the writes of a client or user that has reached {{ $labels.name }}."
       - alert: KvonceRateExceedsQuota
         expr: max by (job, name) (kvonce_quota_projected) / max by (job, name) (kvonce_setting > 0) > 1
         for: 1h

@@ -593,6 +593,24 @@ tests:
         exp_alerts:
           - exp_labels: { job: kvonce, severity: critical }
             exp_annotations: { summary: "kvonce keeps rejecting messages, because an inbox quota is full." }
+  - name: one client exceeds its quota, and later the key space is full
+    interval: 15s
+    input_series:
+      - { series: 'kvonce_quota_rejections_total{job="kvonce", instance="n1", name="ephemeral_keys_per_client"}', values: "0x4 1+10x96" }
+      - { series: 'kvonce_quota_rejections_total{job="kvonce", instance="n1", name="key_space_bytes"}', values: "0x4 1x55 2+10x40" }
+    alert_rule_test:
+      - { alertname: KvonceClientQuotaFull, eval_time: 5m }
+      - alertname: KvonceClientQuotaFull
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: { job: kvonce, name: ephemeral_keys_per_client, severity: warning }
+            exp_annotations: { summary: "kvonce keeps rejecting the writes of a client or user that has reached ephemeral_keys_per_client." }
+      - { alertname: KvonceQuotaFull, eval_time: 19m }
+      - alertname: KvonceQuotaFull
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: { job: kvonce, name: key_space_bytes, severity: critical }
+            exp_annotations: { summary: "kvonce keeps rejecting writes, because key_space_bytes is full." }
   - name: a follower is unready, and later the leader stalls
     interval: 15s
     input_series:

@@ -147,7 +147,7 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 		ch <- m.desc
 	}
 	for _, d := range []*prometheus.Desc{readiness, build, deliveries, expired, setting, ages, quotaUsed, quotaProjected,
-		backupState, memberLag, activeWarning, fullIn} {
+		backupState, memberLag, activeWarning, fullIn, quotaRejections} {
 		ch <- d
 	}
 }

@@ -34,6 +34,7 @@ func (h *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Res
 		return h.rejection(err)
 	}
 	out := responseTo(&r)
+	h.countQuotaRejection(&r, out.Code)
 	if r.Code == registry.Invalid { // The name has already been validated, so the TTL must be invalid.
 		s := h.replica.View().Settings()
 		out.Message = fmt.Sprintf("the TTL of a client, session or lock must be %d to %d ms "+

@@ -54,8 +54,9 @@ type requestHandler struct {
 	// response in both categories is counted once.
 	duplicates atomic.Uint64
 	// delivered counts inbox results by status.
-	delivered     deliveryCounters
-	consumerCalls consumerCalls
+	delivered       deliveryCounters
+	consumerCalls   consumerCalls
+	quotaRejections quotaRejections
 }
 
 // Do implements transport.Backend. Every request of a client session enters here.

@@ -63,6 +63,8 @@ func (h *requestHandler) respondInto(response *kvoncev1.Response, recipient acce
 	h.addClusterLimits(inboxResult)
 	if result.Replayed || isDuplicate(inboxResult.GetStatus()) {
 		h.duplicates.Add(1)
+	} else {
+		h.countQuotaRejection(result, response.Code)
 	}
 	h.withholdOps(recipient, result, response.GetCommand())
 	h.delivered.count(response, result.Time)

@@ -139,6 +139,8 @@ type Stats struct {
 	// usage that the quotas will reach if traffic continues at the current rate.
 	Quotas, Projected []health.Quota
 	Forecasts         []health.Forecast
+	// QuotaRejections counts the requests that each quota outside the inbox has rejected.
+	QuotaRejections map[string]uint64
 	// Warnings includes those that the status merges into another warning with the same cause.
 	Warnings []health.Warning
 	replica.Stats
@@ -201,6 +203,7 @@ func (h *requestHandler) fillStats(out *Stats) {
 	out.Disk, out.Quotas, out.Projected = h.disks.Space(), sample.Used(view), sample.Projected(view)
 	out.ClusterDiskFull = h.disks.ClusterFull() != nil
 	out.Forecasts = sample.Forecasts
+	out.QuotaRejections = h.quotaRejections.read()
 	out.DiskSlow = h.replica.SlowDisk().Write > 0
 	out.FilesLost, out.ClusterFilesLost = h.replica.Files().Loss() != nil, h.disks.ClusterFilesLost() != nil
 	out.Expired, out.Settings = view.Expired(), settingsOf(view)

@@ -3,6 +3,7 @@ package objectstore
 import (
 	"net/http"
 	"net/url"
+	"os"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -41,17 +42,26 @@ func TestA100GBObjectFitsIntoEqualPartsOfModestSize(t *testing.T) {
 	require.Less(t, parts, maxParts)
 }
 
-func TestAWSLooksUpABucketOutsideTheProfilesRegion(t *testing.T) {
+// Without a region, the library would need s3:GetBucketLocation.
+func TestRequestsToAWSStartWithTheProfilesRegion(t *testing.T) {
 	c := connector{endpoint: &url.URL{Scheme: "https", Host: "s3.amazonaws.com"}}
-	require.Empty(t, c.bucketRegion("eu-west-3"))
-	require.Equal(t, "cn-north-1", c.bucketRegion("cn-north-1"))
-	require.Equal(t, "us-gov-west-1", c.bucketRegion("us-gov-west-1"))
+	require.Equal(t, "us-east-1", c.bucketRegion(""))
+	require.Equal(t, "eu-west-3", c.bucketRegion("eu-west-3"))
 }
 
-func TestMetadataClientIsBriefAndBypassesAProxy(t *testing.T) {
-	env := map[string]string{"AWS_EC2_METADATA_DISABLED": "TRUE"}
-	finder := credentialFinder{getenv: func(name string) string { return env[name] }}
-	options := finder.metadataOptions(&http.Transport{Proxy: http.ProxyFromEnvironment})
+func TestMetadataClientHasTheSDKsSettingsButIsBriefAndBypassesAProxy(t *testing.T) {
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true") // The client then fails before it sends anything.
+	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE", "IPv6")
+	finder := credentialFinder{getenv: os.Getenv}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment}
+	loaded, err := finder.loadConfig(t.Context(), transport)
+	require.NoError(t, err)
+
+	var options imds.Options
+	metadata := finder.newMetadataClient(loaded, transport)
+	_, err = metadata.GetMetadata(t.Context(), nil, func(o *imds.Options) { options = *o })
+	require.ErrorContains(t, err, "access disabled")
+	require.Equal(t, imds.EndpointModeStateIPv6, options.EndpointMode)
 	require.Equal(t, imds.ClientDisabled, options.ClientEnableState)
 	client := options.HTTPClient.(*http.Client)
 	require.Equal(t, time.Second, client.Timeout)

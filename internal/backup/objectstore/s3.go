@@ -38,7 +38,8 @@ func (b *bucket) request(ctx context.Context, f func(context.Context, *client, *
 	if err != nil {
 		return err
 	}
-	return causeOr(ctx, c.explain(f(ctx, c, timer)))
+	c, err = b.connector.inBucketRegion(c, func(c *client) error { return f(ctx, c, timer) })
+	return causeOr(ctx, c.explain(err))
 }
 
 func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {

@@ -65,7 +65,7 @@ func TestS3FailuresAreTypedAndContainNoCredentials(t *testing.T) {
 		{400, "ExpiredToken", "expired", objectstore.ErrDenied},
 		{404, "NoSuchBucket", "create it first", objectstore.ErrNoBucket},
 		{503, "SlowDown", "SlowDown", objectstore.ErrUnreachable},
-		{301, "PermanentRedirect", "region=eu-west-1", nil},
+		{301, "PermanentRedirect", "in the region eu-west-1", nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newMock(t, func(w http.ResponseWriter, _ *http.Request, _ int) {

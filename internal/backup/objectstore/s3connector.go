@@ -1,7 +1,6 @@
 package objectstore
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -9,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"strings"
 	"sync"
 	"time"
 
@@ -33,10 +31,11 @@ const (
 	renewalPause = 5 * time.Second
 )
 
-// client is an S3 client with fixed credentials.
+// client is an S3 client with fixed credentials, which signs its requests for a fixed region.
 type client struct {
 	*minio.Core
 	identity
+	region string
 }
 
 // connector provides a client with current credentials. It looks them up in one background
@@ -47,7 +46,7 @@ type connector struct {
 	region    string // from the location or the environment; may be empty
 	caBundle  string
 	finder    credentialFinder
-	transport *http.Transport // used only by the lookup, which creates it
+	transport *http.Transport // created by the first lookup
 
 	mu      sync.Mutex
 	current *client
@@ -97,7 +96,7 @@ func (c *connector) connect(ctx context.Context) (*client, error) {
 
 func (c *connector) renew(l *lookup, previous *client) {
 	defer close(l.done)
-	l.client, l.err = c.newClient(previous)
+	l.client, l.err = c.findClient(previous)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	pause := renewalPause
@@ -110,7 +109,8 @@ func (c *connector) renew(l *lookup, previous *client) {
 	c.lookup, c.renewAt = nil, time.Now().Add(pause)
 }
 
-func (c *connector) newClient(previous *client) (_ *client, err error) {
+// findClient returns a client with the current credentials.
+func (c *connector) findClient(previous *client) (_ *client, err error) {
 	if c.transport == nil {
 		if c.transport, err = newTransport(c.caBundle); err != nil {
 			return nil, err
@@ -120,39 +120,26 @@ func (c *connector) newClient(previous *client) (_ *client, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: no credentials: %v", ErrDenied, err)
 	}
-	if previous != nil && previous.identity == found {
-		return previous, nil // it has cached the bucket's region
+	if previous != nil && previous.profileRegion == found.profileRegion {
+		return c.newClient(found, previous.region) // The store may have named that region.
 	}
+	return c.newClient(found, c.bucketRegion(found.profileRegion))
+}
+
+func (c *connector) newClient(found identity, region string) (*client, error) {
 	keys := found.keys
 	core, err := minio.NewCore(c.endpoint.String(), &minio.Options{
 		Creds:      credentials.NewStaticV4(keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken),
 		Secure:     c.endpoint.Scheme == "https",
 		Transport:  checkedTransport{c.transport},
-		Region:     c.bucketRegion(found.profileRegion),
+		Region:     region,
 		MaxRetries: attempts,
 	})
 	if err != nil {
 		return nil, err
 	}
 	core.SetS3EnableDualstack(false) // as in the AWS SDKs, whose host names firewalls expect
-	return &client{core, found}, nil
-}
-
-// bucketRegion returns the region for which requests are signed, or "" if the library looks it up.
-func (c *connector) bucketRegion(profileRegion string) string {
-	if c.region != "" {
-		return c.region
-	}
-	if !s3utils.IsAmazonEndpoint(*c.endpoint) {
-		return cmp.Or(profileRegion, "us-east-1") // Most other stores ignore the region.
-	}
-	// A profile's region is only a default, and the bucket may be elsewhere. AWS's global endpoint
-	// knows where, except for the regions that are separate from it.
-	separate := strings.HasPrefix(profileRegion, "cn-") || strings.HasPrefix(profileRegion, "us-gov-")
-	if separate {
-		return profileRegion
-	}
-	return ""
+	return &client{core, found, region}, nil
 }
 
 // newTransport uses HTTP/1.1, where cancelling a stalled request also discards its connection.

@@ -130,7 +130,14 @@ func (f credentialFinder) loadConfig(ctx context.Context, transport *http.Transp
 		}
 		options = append(options, config.WithCustomCABundle(bytes.NewReader(bundle)))
 	}
-	return config.LoadDefaultConfig(ctx, options...)
+	metadata := new(metadataClient)
+	useMetadata := func(o *ec2rolecreds.Options) { o.Client = metadata }
+	loaded, err := config.LoadDefaultConfig(ctx, append(options, config.WithEC2RoleCredentialOptions(useMetadata))...)
+	if err != nil {
+		return aws.Config{}, err
+	}
+	metadata.Client = f.newMetadataClient(loaded, transport)
+	return loaded, nil
 }
 
 // checkProfileFiles rejects a file that starts with a byte order mark. The SDK would skip its first
@@ -161,9 +168,6 @@ func (f credentialFinder) networkOptions(transport *http.Transport) []func(*conf
 		config.WithLogger(logging.Nop{}),
 		config.WithEndpointCredentialOptions(func(o *endpointcreds.Options) {
 			o.HTTPClient = localClient(transport, lookupTimeout)
-		}),
-		config.WithEC2RoleCredentialOptions(func(o *ec2rolecreds.Options) {
-			o.Client = imds.New(f.metadataOptions(transport))
 		}),
 	}
 }
@@ -208,16 +212,18 @@ func (f credentialFinder) roleEndpointOptions() []func(*config.LoadOptions) erro
 	}
 }
 
-func (f credentialFinder) metadataOptions(transport *http.Transport) imds.Options {
-	options := imds.Options{
-		Endpoint:   f.getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"),
-		HTTPClient: localClient(transport, metadataTimeout),
-		Retryer:    aws.NopRetryer{},
-	}
-	if strings.EqualFold(f.getenv("AWS_EC2_METADATA_DISABLED"), "true") {
-		options.ClientEnableState = imds.ClientDisabled
-	}
-	return options
+// metadataClient requests an instance's role. The configuration needs one while it loads, although
+// the client can be built only from the loaded configuration.
+type metadataClient struct{ *imds.Client }
+
+// newMetadataClient returns the SDK's own client, except that it is brief and bypasses any proxy.
+func (f credentialFinder) newMetadataClient(loaded aws.Config, transport *http.Transport) *imds.Client {
+	return imds.NewFromConfig(loaded, func(o *imds.Options) {
+		o.HTTPClient = localClient(transport, metadataTimeout)
+		if strings.EqualFold(f.getenv("AWS_EC2_METADATA_DISABLED"), "true") { // The SDK does not see getenv.
+			o.ClientEnableState = imds.ClientDisabled
+		}
+	})
 }
 
 // localClient returns a client for a service of this host, which a proxy cannot reach.

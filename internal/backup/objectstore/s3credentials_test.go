@@ -19,8 +19,8 @@ import (
 	"github.com/kvonce/kvonce/internal/backup/objectstore"
 )
 
-// Settings that select a source of credentials. All of them point to the mock. No test enables the
-// lookup of instance metadata, because it could find the role of the machine that runs the tests.
+// Settings that select a source of credentials. All of them point to the mock. So must a test that
+// enables the lookup of instance metadata, or it could find the role of the machine that runs it.
 var (
 	noKeys        = []string{"AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY="}
 	withContainer = append([]string{"AWS_CONTAINER_CREDENTIALS_FULL_URI=" + mockEndpoint + "/container"}, noKeys...)
@@ -235,5 +235,19 @@ func TestRoleCredentialsAreUsedUntilTheyExpireWhileRenewalFails(t *testing.T) {
 		require.ErrorIs(t, operations(m)["Get"](t.Context()), objectstore.ErrDenied)
 		failing.Store(false)
 		put(t, m, "object")
+	})
+}
+
+func TestMetadataLookupObeysTheBanOnVersion1(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		withoutTokens := func(w http.ResponseWriter, _ *http.Request, _ int) { w.WriteHeader(http.StatusForbidden) }
+		env := append([]string{"AWS_EC2_METADATA_SERVICE_ENDPOINT=" + mockEndpoint, "AWS_EC2_METADATA_DISABLED=false",
+			"AWS_EC2_METADATA_V1_DISABLED=true"}, noKeys...)
+		m := newMock(t, withoutTokens, env...)
+		require.ErrorIs(t, operations(m)["Get"](t.Context()), objectstore.ErrDenied)
+		require.NotEmpty(t, m.received())
+		for _, r := range m.received() {
+			require.Equal(t, mockEndpoint+"/latest/api/token", "http://"+r.Host+r.URL.Path)
+		}
 	})
 }

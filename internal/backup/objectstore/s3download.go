@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -80,7 +81,13 @@ func (d *resumingDownload) request() error {
 		options.Set("Range", fmt.Sprintf("bytes=%d-", d.offset))
 	}
 	explain := func(err error) error { return b.failure("read", d.name, causeOr(ctx, c.explain(err))) }
-	content, info, header, err := c.GetObject(ctx, b.name, b.prefix+d.name, options)
+	var content io.ReadCloser
+	var info minio.ObjectInfo
+	var header http.Header
+	c, err = b.connector.inBucketRegion(c, func(c *client) (err error) {
+		content, info, header, err = c.GetObject(ctx, b.name, b.prefix+d.name, options)
+		return err
+	})
 	if err != nil {
 		defer timer.Close()
 		// Some proxies replace the store's own error with their page.

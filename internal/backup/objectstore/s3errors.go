@@ -15,10 +15,7 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-var (
-	errNoUpload      = errors.New("the multipart upload no longer exists")
-	wrongRegionCodes = []string{minio.AuthorizationHeaderMalformed, minio.InvalidRegion}
-)
+var errNoUpload = errors.New("the multipart upload no longer exists")
 
 // explain gives an error from the library its kind, and adds what to do where that is known.
 func (c *client) explain(err error) error {
@@ -69,8 +66,8 @@ func (c *client) explainResponse(r minio.ErrorResponse) error {
 		return fmt.Errorf("%w (%s)", ErrDenied, detail)
 	case isTransient(r):
 		return fmt.Errorf("%w at %s (%s)", ErrUnreachable, c.EndpointURL(), detail)
-	case r.Region != "" && (r.StatusCode/100 == 3 || slices.Contains(wrongRegionCodes, r.Code)):
-		return fmt.Errorf("the bucket is in another region; add the parameter region=%s to the location", r.Region)
+	case namedRegion(r) != "":
+		return fmt.Errorf("the bucket is in the region %s, which %s does not serve", r.Region, c.EndpointURL())
 	}
 	return errors.New(detail)
 }

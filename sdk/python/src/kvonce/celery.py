@@ -3,7 +3,7 @@
 import copy
 import json
 import logging
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -33,6 +33,7 @@ _ERROR_DELAY = 5.0
 _MAX_PAUSE = 60.0
 _MIN_DELAY = 1.0  # With quorum queues, Kombu cannot publish a shorter countdown.
 _CHECKS_RESULT = "kvonce_checks_result"
+_HELD_SUCCESSES = "kvonce_held_successes"  # A request has this list while its handler runs.
 _FIXED_OPTIONS = {
     "acks_late": True,
     "reject_on_worker_lost": True,
@@ -67,6 +68,9 @@ def consumer_task(
     result is always None. Its retries wait at least 1 s. An override of `retry()` in a base class
     must raise or return Celery's `Retry`.
 
+    In the handler, `replace()` raises an error, and a SUCCESS from `update_state()` is stored only
+    after the commit.
+
     Celery runs errbacks and failure hooks before a hard `time_limit` kills the handler, so one that
     waits for the handler's row locks freezes the worker. Set a lower `soft_time_limit` on the task
     or the app, because a task cannot see the worker's `--soft-time-limit`.
@@ -98,6 +102,7 @@ def consumer_task(
     request = _request_class(options.pop("Request", None) or (options.get("base") or app.Task).Request)
     backend = _BackendAttribute(options.pop("backend", None))
     options |= {"on_bound": classmethod(_on_bound), "_kvonce_on_bound": options.get("on_bound")}
+    options |= {"replace": _replace, "update_state": _update_state}
     return app.task(run, name=name, Request=request, backend=backend, _kvonce=runner, **options)
 
 
@@ -125,6 +130,30 @@ def _on_bound(cls: Any, app: Any) -> None:
 def _inherited(cls: type, task: Any) -> Any:
     """Return `super()` for the class that `consumer_task` created, of which `cls` may be a subclass."""
     return super(next(each for each in reversed(cls.__mro__) if "_kvonce" in vars(each)), task)
+
+
+def _replace(task: Any, *args: Any, **kwargs: Any) -> Any:
+    """Celery would publish the new task at once, and its success would hide the handler's rollback."""
+    if _held_successes(task) is not None:
+        raise invalid(
+            "a handler cannot call replace(), because the new task would run although the handler's changes are "
+            "rolled back; add that task to a chain, or send it through the outbox"
+        )
+    return _inherited(type(task), task).replace(*args, **kwargs)
+
+
+def _update_state(task: Any, task_id: str | None = None, state: str | None = None, *args: Any, **kwargs: Any) -> Any:
+    """Most backends never change a stored success, so it would outlast the handler's rollback."""
+    update = partial(_inherited(type(task), task).update_state, task_id, state, *args, **kwargs)
+    held = _held_successes(task)
+    if held is None or state != SUCCESS or task_id not in (None, task.request.id):
+        return update()
+    held.append(update)
+    return None
+
+
+def _held_successes(task: Any) -> list[Callable[[], object]] | None:
+    return getattr(task.request, _HELD_SUCCESSES, None)
 
 
 def _request_class(base: type | str) -> type:
@@ -200,6 +229,20 @@ def _optional_state(task_id: str, state: str) -> Iterator[None]:
         _log.warning("the task %s continues, but its state %s is not stored: %s", task_id, state, describe_error(error))
 
 
+@contextmanager
+def _in_handler(request: Any) -> Iterator[list[Callable[[], object]]]:
+    """Keep the task's methods from deciding its outcome before the handler's changes commit."""
+    was_direct = request.called_directly
+    request.called_directly = True  # In a direct call, `retry()` only raises, and publishes no second copy.
+    held_successes: list[Callable[[], object]] = []
+    setattr(request, _HELD_SUCCESSES, held_successes)
+    try:
+        yield held_successes
+    finally:
+        request.called_directly = was_direct
+        setattr(request, _HELD_SUCCESSES, None)
+
+
 @dataclass
 class _Runner:
     app: Any
@@ -230,12 +273,13 @@ class _Runner:
         return decision
 
     def _attempt(self, request: Any, value: object) -> Decision:
-        """In a direct call, a handler's `retry()` only raises, and publishes no second copy."""
-        was_direct, request.called_directly = request.called_directly, True
-        try:
-            return self.consumer.attempt(_to_message(value))
-        finally:
-            request.called_directly = was_direct
+        with _in_handler(request) as held_successes:
+            decision = self.consumer.attempt(_to_message(value))
+        if decision.status == "applied":
+            for store_success in held_successes:
+                with _optional_state(request.id, SUCCESS):
+                    store_success()
+        return decision
 
     def _retry(self, task: Any, delay: float) -> None:
         """Raise `Retry` or `Reject`, or return when the next attempt is due in this worker."""

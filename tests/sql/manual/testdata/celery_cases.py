@@ -77,13 +77,19 @@ def old_recipe(payment):
         put({"payment": payment}, decision.headers)
 
 
-@pytest.mark.parametrize("fault", ["gives up", "retries"])
+@pytest.mark.parametrize("fault", ["gives up", "retries", "replaces", "ignores", "stores and ignores", "rejects"])
 def test_a_dead_task_fails_with_one_dead_letter(fault):
     payment = {"id": fault, "fault": fault}
     result = finish((debit.s(payment) | debit.si({"id": "dependent"})).delay()).parent
     assert (result.state, [letter.payload for letter in take(DEAD)]) == ("FAILURE", [{"payment": payment}])
     assert isinstance(result.result, DeadTaskError)
     assert (take(REJECTED), count(fault), count("dependent")) == ([], 0, 0)
+    assert count(f"after {fault}") == 0
+
+
+def test_a_success_that_the_handler_stores_follows_its_commit():
+    result = finish(debit.delay({"id": "stores", "fault": "stores"}))
+    assert (result.state, result.result, count("stores")) == ("SUCCESS", "stored", 1)
 
 
 def test_a_task_returns_after_its_handler_exits():
@@ -351,6 +357,29 @@ def test_an_override_of_retry_does_not_double_the_task(monkeypatch, base):
     monkeypatch.setattr("kvonce.celery.sleep", Mock())
     state = trace(new_task({}, {"base": base}), {"id": celery.uuid(), "fault": "retries"})
     assert (state, len(take(REJECTED))) == ("RETRY", 1)
+
+
+class Forwarding(celery.Task):
+    def __call__(self, payment):
+        self.run(payment)
+        return self.replace(self.s({"id": "forwarded"}))
+
+
+def test_a_base_class_can_replace_the_task_after_the_commit():
+    state = trace(new_task({}, {"base": Forwarding}), {"id": "forwards"})
+    assert (state, count("forwards"), len(take(REJECTED))) == ("IGNORED", 1, 1)
+
+
+def test_a_handler_reports_its_progress_at_once(monkeypatch):
+    task = new_task({}, {})
+    stored = watch_states(monkeypatch, task.app.backend)
+
+    def handler(*_):
+        task.update_state(state="PROGRESS")
+        stored.append("handled")
+
+    monkeypatch.setattr(consumer, "_handler", handler)
+    assert (trace(task, {"id": celery.uuid()}), stored) == ("SUCCESS", ["PROGRESS", "handled", "SUCCESS"])
 
 
 def test_the_backoff_includes_the_retries_of_other_processes(monkeypatch):

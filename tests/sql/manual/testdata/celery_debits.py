@@ -14,6 +14,14 @@ def debit(connection: psycopg.Connection, message: kvonce.BrokerMessage) -> None
     fault = payment.pop("fault", None)  # This must change neither a retry nor a dead letter.
     if fault == "retries":
         celery.current_task.retry(countdown=0)
+    if fault == "replaces":
+        celery.current_task.replace(celery.current_task.s({"id": f"after {payment['id']}"}))
+    if fault in ("stores", "stores and ignores"):
+        celery.current_task.update_state(state="SUCCESS", meta="stored")
+    if fault in ("ignores", "stores and ignores"):
+        raise celery.exceptions.Ignore
+    if fault == "rejects":
+        raise celery.exceptions.Reject(requeue=False)
     if fault == "exits" and not Path("exited").exists():
         Path("exited").touch()
         raise SystemExit(1)

@@ -13,6 +13,7 @@ import { invalid } from "./core/errors.js";
 import { checkFields, checkString, optional, typeName } from "./core/validate.js";
 
 const ERROR_DELAY_MS = 5000;
+const UNSAFE_FAILURE_DELAY_MS = 60_000;
 const DRAIN_MS = 20_000;
 const STALLED = "job stalled more than allowable limit";
 
@@ -51,18 +52,21 @@ type ConsumersByName = Readonly<Record<string, Consumer<any>>>;
  * Pass an object from job name to consumer, such as `{ debit: debits, refund: refunds }`. A job
  * with another name fails, and stays in the failed set. A single consumer receives every job, so
  * it takes jobs with different names and the same key for duplicates.
+ *
+ * In a sandbox, a job fails only if it has `removeOnFail: false`. Any other dead job stays delayed.
  */
 export function processor<C>(consumers: Consumer<C> | ConsumersByName): Processor {
   if (isConsumer<C>(consumers)) return processorOf(consumers);
   checkConsumers(consumers);
   const entries = Object.entries(consumers);
+  const [{ log }] = Object.values(consumers) as [Consumer<unknown>];
   const processors = new Map(entries.map(([name, consumer]) => [name, processorOf(consumer)]));
   return async (job, token) => {
     const name = job.name ?? "";
     const processJob = processors.get(name);
     if (processJob) return processJob(job, token);
     keepIfFailed(job);
-    throw new Error(`no consumer for the job name ${name}`);
+    return fail(job, token, new Error(`no consumer for the job name ${name}`), log);
   };
 }
 
@@ -95,25 +99,52 @@ function checkConsumers(consumers: ConsumersByName): void {
 
 function processorOf<C>(consumer: Consumer<C>): Processor {
   const blocked = (error: unknown): Decision => {
-    consumer.log.write("error", `a job is blocked: ${describe(error)}`);
+    logBlocked(consumer.log, error);
     return decide(consumer.name, "waiting", error, "", ERROR_DELAY_MS);
   };
   return async (job, token) => {
     keepIfFailed(job);
     const decision = await consumer.attempt(toMessage(job)).catch(blocked);
-    if (decision.needsDeadLetter) throw bullError("UnrecoverableError", toFailedReason(decision.headers));
+    if (decision.needsDeadLetter) {
+      return fail(job, token, bullError("UnrecoverableError", toFailedReason(decision.headers)), consumer.log);
+    }
     if (!decision.retry) return decision.status;
     // Other processes may have made the earlier attempts.
     const delayMs = Math.max(decision.delayMs, consumer.delayMs(decision, (job.attemptsStarted ?? 1) - 1));
-    // A job that cannot be delayed must not fail. It returns as a stalled job.
-    await job.moveToDelayed(Date.now() + delayMs, token).catch(blocked);
-    throw bullError("DelayedError", "the job waits for a retry");
+    return delay(job, token, delayMs, consumer.log);
   };
+}
+
+async function delay(job: BullJob, token: string | undefined, delayMs: number, log: Throttle): Promise<never> {
+  // A job that cannot be delayed must not fail. It returns as a stalled job.
+  await job.moveToDelayed(Date.now() + delayMs, token).catch((error: unknown) => {
+    logBlocked(log, error);
+  });
+  throw bullError("DelayedError", "the job waits for a retry");
 }
 
 /** The failed set holds the only copy of a dead job. */
 function keepIfFailed(job: BullJob): void {
-  job.opts.removeOnFail = false;
+  if (!isSandboxed(job)) job.opts.removeOnFail = false;
+}
+
+/** Fails the job, unless BullMQ could then delete it. */
+function fail(job: BullJob, token: string | undefined, error: Error, log: Throttle): Promise<never> {
+  if (job.opts.removeOnFail === false) return Promise.reject(error);
+  const text =
+    `the job ${JSON.stringify(job.id)} stays delayed instead of failing, because a sandboxed processor cannot keep ` +
+    "BullMQ from deleting it; run the processor in the worker's process, or add jobs with removeOnFail: false";
+  log.write("error", `${text}: ${describe(error)}`);
+  return delay(job, token, UNSAFE_FAILURE_DELAY_MS, log);
+}
+
+/** A sandbox gets a copy of the job with only some methods, and cannot see the worker's own `removeOnFail`. */
+function isSandboxed(job: object): boolean {
+  return "updateProgress" in job && !("remove" in job);
+}
+
+function logBlocked(log: Throttle, error: unknown): void {
+  log.write("error", `a job is blocked: ${describe(error)}`);
 }
 
 /** Closes the worker at SIGTERM or SIGINT. Waits at most 20 s, because `close` hangs without Redis. */

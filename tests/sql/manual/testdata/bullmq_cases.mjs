@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { after, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { pathToFileURL } from "node:url";
 
 import { Queue, UnrecoverableError, Worker } from "bullmq";
 import { RetryLater, SqlConsumer, SqlInbox } from "kvonce";
@@ -122,4 +123,41 @@ test("a job that cannot be delayed stalls, and then replays without a record", a
   t.after(() => worker.close());
   assert.match((await finish({})).failedReason, /stalled/);
   assert.equal((await replay(keyedByBody("stalls"), queue, { unlabeled: true })).applied, 1);
+});
+
+const SANDBOXED_PROCESSOR = `import { processor } from "kvonce/bullmq";
+import { consumer } from "./debits.mjs";
+export default processor({ debit: consumer });`;
+
+function startSandbox(t, options) {
+  writeFileSync("sandboxed.mjs", SANDBOXED_PROCESSOR);
+  const worker = new Worker(queue.name, pathToFileURL("sandboxed.mjs"), { connection, ...options });
+  t.after(() => worker.close());
+  return worker;
+}
+
+for (const [where, jobOptions, workerOptions] of [
+  ["job", { removeOnFail: true }, {}],
+  ["worker", {}, { removeOnFail: { count: 0 }, useWorkerThreads: true }],
+]) {
+  test(`a sandbox keeps the jobs that removeOnFail of the ${where} would delete`, async (t) => {
+    const worker = startSandbox(t, workerOptions);
+    await queue.add("debit", { cents: 5 }, jobOptions); // It has no key, so it is dead.
+    await queue.add("refund", { id: "unknown name" }, jobOptions);
+    assert.equal((await finish({ id: `sandboxed ${where}`, cents: 1 })).returnvalue, "applied");
+    await worker.close();
+    assert.equal(await queue.getDelayedCount(), 2);
+
+    const unsandboxed = new Worker(queue.name, processor({ debit: consumer }), { connection });
+    t.after(() => unsandboxed.close());
+    await queue.promoteJobs();
+    await until(async () => (await queue.getFailedCount()) === 2);
+  });
+}
+
+test("a sandbox fails a dead job that has removeOnFail: false", async (t) => {
+  startSandbox(t, { removeOnFail: { count: 0 } });
+  const job = await finish({ cents: 6 }, "debit", { removeOnFail: false });
+  assert.match(job.failedReason, /kvonce-code: INVALID_ARGUMENT/);
+  assert.equal(job.attemptsMade, 1);
 });

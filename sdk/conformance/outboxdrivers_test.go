@@ -76,7 +76,7 @@ func testTypeScriptORMs(t *testing.T, nodeDir string, env []string) {
 	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"))
 
 	p.copyExamples("orms", "knex.mjs", "drizzle.mjs")
-	for _, name := range []string{"sqlorms.mjs", "sqlcommits.mjs", "sqlstraywrites.mjs"} {
+	for _, name := range []string{"sqlorms.mjs", "sqlcommits.mjs", "sqlstraywrites.mjs", "sqlpools.mjs"} {
 		p.write(name, doctest.Read(t, "sdk/typescript/test/"+name))
 		p.nodeTest(name)
 	}

@@ -101,6 +101,7 @@ class Payment(models.Model):
 	p.write("test_sql_consumer.py", doctest.Read(t, "sdk/python/tests/sql_consumer_cases.py"))
 	p.write("test_sql_existing.py", doctest.Read(t, "sdk/python/tests/sql_existing_cases.py"))
 	p.write("test_sql_import.py", doctest.Read(t, "sdk/python/tests/sql_import_cases.py"))
+	p.write("test_sql_pool.py", doctest.Read(t, "sdk/python/tests/sql_pool_cases.py"))
 	p.pytest(python)
 	testKilledDjangoWorker(t, p, python) // uses the tables and the account that those tests created
 }

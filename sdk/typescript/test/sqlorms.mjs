@@ -89,9 +89,12 @@ async function until(condition) {
   }
 }
 
-/** Runs `handle` once every connection of a recipe's pool has a handler. Returns the distinct statuses. */
+/** How many handlers run at once with each recipe. Only Kysely's can take their pool's last connection. */
+const MAX_HANDLERS = { typeorm: 9, sequelize: 4, kysely: 10, prisma: 10 };
+
+/** Runs `handle` once a recipe's pool has all the handlers that it admits. Returns the distinct statuses. */
 async function fillPool(name, handle) {
-  const size = name === "sequelize" ? 5 : 10;
+  const size = MAX_HANDLERS[name];
   let started = 0;
   async function handler(tx) {
     started++;
@@ -255,27 +258,24 @@ test("the recipe commits before an uncertain message is dead-lettered", async (t
   assert.equal(queries.mock.calls.at(-2).arguments[0], "commit"); // The last query confirms it.
 });
 
-// Prisma ends such a wait with its transaction's timeout.
-for (const name of ["typeorm", "kysely"]) {
-  test(`${name}: handlers that all wait for a second connection cause a warning, and time out`, async (t) => {
-    const warnings = watchWarnings(t, /second connection/);
-    const schedule = globalThis.setTimeout;
-    const waits = new AsyncLocalStorage();
-    // This shortens the time before the warning, and the pool's timeout for the second connection.
-    const isShortened = (ms) => ms === 30_000 || (ms === 60_000 && waits.getStore());
-    t.mock.method(globalThis, "setTimeout", (fn, ms, ...rest) => schedule(fn, isShortened(ms) ? 1 : ms, ...rest));
-    const { db, run } = orms[name];
-    const outcomes = [];
-    await fillPool(name, async () => {
-      const query = waits.run(true, () => run(db, "SELECT 1")).catch(String);
-      outcomes.push(await Promise.race([query, setTimeout(45_000, "deadlock", { ref: false })]));
-      await until(() => outcomes.length >= 10);
-    });
-    assert.equal(outcomes.length, 10);
-    for (const outcome of outcomes) assert.match(outcome, /timeout exceeded/);
-    assert.ok(warnings() > 0);
+test("kysely: handlers that all wait for a second connection cause a warning, and time out", async (t) => {
+  const warnings = watchWarnings(t, /second connection/);
+  const schedule = globalThis.setTimeout;
+  const waits = new AsyncLocalStorage();
+  // This shortens the time before the warning, and the pool's timeout for the second connection.
+  const isShortened = (ms) => ms === 30_000 || (ms === 60_000 && waits.getStore());
+  t.mock.method(globalThis, "setTimeout", (fn, ms, ...rest) => schedule(fn, isShortened(ms) ? 1 : ms, ...rest));
+  const { db, run } = orms.kysely;
+  const outcomes = [];
+  await fillPool("kysely", async () => {
+    const query = waits.run(true, () => run(db, "SELECT 1")).catch(String);
+    outcomes.push(await Promise.race([query, setTimeout(45_000, "deadlock", { ref: false })]));
+    await until(() => outcomes.length >= 10);
   });
-}
+  assert.equal(outcomes.length, 10);
+  for (const outcome of outcomes) assert.match(outcome, /timeout exceeded/);
+  assert.ok(warnings() > 0);
+});
 
 test("sequelize: handlers that query the root object need no second connection", async () => {
   assert.deepEqual(await fillPool("sequelize", () => sequelize.Debit.count()), ["applied"]);
@@ -291,7 +291,6 @@ const without = (object, member) =>
 // The count is 0 if an earlier test has caused the warning with the real library.
 for (const [name, member, pattern] of [
   ["prisma", Symbol.for("prisma.client.transaction.scope_context"), /version of Prisma/],
-  ["sequelize", "parent", /version of Sequelize.*parent/],
   ["sequelize", "finished", /version of Sequelize.*finished/],
 ]) {
   test(`${name}: a transaction without ${String(member)} causes one warning`, async (t) => {
@@ -302,6 +301,13 @@ for (const [name, member, pattern] of [
     assert.deepEqual([warnings(), await effects()], [1, [1, 1]]);
   });
 }
+
+test("sequelize: a transaction without parent stops a consumer before its handler", async () => {
+  const transact = (work) => orms.sequelize.transact((tx) => work(without(tx, "parent")));
+  const consumer = new SqlConsumer(inbox, transact, { key: () => "a", handler: fail, maxAttempts: 1 });
+  await assert.rejects(consumer.attempt({ body: "" }), invalid(/lacks Transaction.parent.*use Sequelize 6/));
+  assert.deepEqual(await column("SELECT state FROM orms_messages"), []);
+});
 
 test("typeorm: a query runner is accepted only during its transaction, and the global manager never", async () => {
   for (const root of [typeorm.db.manager, typeorm.db.getRepository(typeorm.Debit)]) {

@@ -2,6 +2,7 @@
 
 import { sqlState } from "../sql/client.js";
 import { isTransact, LibraryTransactions, notTransact } from "../sql/library-transactions.js";
+import { LimitedTransactions } from "../sql/pool-slots.js";
 import { isPool, PoolTransactions } from "../sql/pool-transactions.js";
 import type { Transactions, Work } from "../sql/transactions.js";
 import type { SqlClient, SqlPool, Transact } from "../sql/types.js";
@@ -20,10 +21,7 @@ export class Database<C> {
     db: SqlPool | Transact<C>,
     private readonly log: Throttle,
   ) {
-    const poolOptions = { closeAfterError: true, onUndoneCommit: this.#warnOfUndoneCommit.bind(this) };
-    if (isPool(db)) this.#transactions = new PoolTransactions(db, poolOptions);
-    else if (isTransact(db)) this.#transactions = new LibraryTransactions(db);
-    else throw notTransact();
+    this.#transactions = new LimitedTransactions(this.#transactionsOf(db), db);
   }
 
   /** With a pool, `signal` closes the connection. */
@@ -36,6 +34,13 @@ export class Database<C> {
         throw error;
       }
     }, signal);
+  }
+
+  #transactionsOf(db: SqlPool | Transact<C>): Transactions<C> {
+    const poolOptions = { closeAfterError: true, onUndoneCommit: this.#warnOfUndoneCommit.bind(this) };
+    if (isPool(db)) return new PoolTransactions(db, poolOptions);
+    if (isTransact(db)) return new LibraryTransactions(db);
+    throw notTransact();
   }
 
   #warnOfUndoneCommit(): void {

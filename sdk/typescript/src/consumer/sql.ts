@@ -24,6 +24,9 @@ const TRANSIENT = /^(08...|40...|53...|57P0.|55P03|25006|UNAVAILABLE)$/;
 const ENDED = "the transaction ended before fn returned";
 /** node-postgres reports a lost connection without a code, and TypeORM as the end of its transaction. */
 const LOST = new RegExp(`Connection terminated|connection error and is not queryable|ECONNRESET|EPIPE|^${ENDED}`);
+/** The pools of node-postgres, Knex and Prisma give their timeouts no code of their own. */
+const POOL_TIMEOUT =
+  /timeout exceeded when trying to connect|Timeout acquiring a connection|Unable to start a transaction/;
 /** A wrong database, user or password. */
 const LOGIN_REJECTED = /^(3D000|28...)$/;
 /** The database accepted the key before each of these errors, so it is no outage if they continue. */
@@ -84,7 +87,8 @@ export class SqlConsumer<C = any> extends Consumer<C> {
     } catch (error) {
       if (!job.started && (error instanceof InvalidArgumentError || error instanceof AuthError)) throw error;
       if (!job.started || isRetryLater(error) || isNodeDown(error) || signal?.aborted) return ["waiting", error];
-      if (isTransient(error) && ++job.history.transientErrors <= MAX_TRANSIENT_ERRORS) return ["waiting", error];
+      const mayPass = isTransient(error) || (isPoolTimeout(error) && !job.gaveUp);
+      if (mayPass && ++job.history.transientErrors <= MAX_TRANSIENT_ERRORS) return ["waiting", error];
       const record = ({ client }: OpenTransaction<C>) => this.#recordFailure(job, client, error);
       return this.#database.transact(record).catch((outage: unknown) => ["waiting", outage]);
     }
@@ -231,6 +235,12 @@ function isNodeDown(error: unknown, depth = 10): boolean {
   if (!(error instanceof Error) || depth === 0) return false;
   const isFromServer = /^(08|XX)/.test(sqlState(error)); // Other errors can quote a message's data.
   return (isFromServer && NODE_DOWN.test(error.message)) || isNodeDown(error.cause, depth - 1);
+}
+
+function isPoolTimeout(error: unknown, depth = 10): boolean {
+  if (!(error instanceof Error) || depth === 0) return false;
+  if (error.name === "SequelizeConnectionAcquireTimeoutError" || POOL_TIMEOUT.test(error.message)) return true;
+  return isPoolTimeout(error.cause, depth - 1);
 }
 
 function isTransient(error: unknown): boolean {

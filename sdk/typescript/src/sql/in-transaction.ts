@@ -5,6 +5,7 @@ import { checkFunction } from "../core/validate.js";
 import { rootKind, toClient } from "./client.js";
 import { isTransact, LibraryTransactions } from "./library-transactions.js";
 import { rejectNestedWrites } from "./nested-transactions.js";
+import { LimitedTransactions } from "./pool-slots.js";
 import { isPool, PoolTransactions } from "./pool-transactions.js";
 import type { Transactions } from "./transactions.js";
 import type { SqlRoot, Transact, TransactionOf } from "./types.js";
@@ -26,6 +27,8 @@ interface KyselyRoot {
  * `db` is a node-postgres pool, or the root object of Knex, Drizzle, Kysely, Prisma, Sequelize or TypeORM.
  * With a root object, the confirmation costs two queries. The first precedes `fn`, so
  * SET TRANSACTION fails there.
+ *
+ * Concurrent calls leave one connection of the pool free, except with Kysely and Prisma.
  */
 export function inTransaction<D extends SqlRoot, T>(
   db: D,
@@ -33,13 +36,15 @@ export function inTransaction<D extends SqlRoot, T>(
 ): Promise<T>;
 /**
  * The same, with a function that begins the transaction, for example to choose its isolation level. The
- * function is called a second time, to confirm the commit.
+ * function is called again to confirm the commit, and after any wait for a busy pool. With Drizzle, it
+ * hides the pool, so the calls can take its last connection.
  */
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- C cannot be inferred from a function's body
 export function inTransaction<T, C = any>(transact: Transact<C>, fn: (transaction: C) => T | PromiseLike<T>): Promise<T>;
 export async function inTransaction(db: object, fn: (transaction: unknown) => unknown): Promise<unknown> {
   checkFunction("fn", fn);
-  return transactionsOf(db).run(async ({ transaction, client, requireCommit }) => {
+  const transactions = new LimitedTransactions(transactionsOf(db), db);
+  return transactions.run(async ({ transaction, client, requireCommit }) => {
     await requireCommit();
     return rejectNestedWrites(db, client, () => fn(transaction));
   });

@@ -105,7 +105,7 @@ export async function checkTable(db: SqlClient, sql: Statements, table: string):
 export async function warnIfSlow<T>(call: Promise<T>): Promise<T> {
   const text =
     `an inbox or outbox call has taken ${SLOW_MS / 1000} s; it may be waiting for a lock or a replica, or for a ` +
-    "second connection from a full pool, which a handler avoids by querying only its transaction";
+    "full pool; a handler avoids a second connection by querying only its transaction";
   const timer = globalThis.setTimeout(() => {
     process.emitWarning(text, "KvonceWarning");
   }, SLOW_MS);

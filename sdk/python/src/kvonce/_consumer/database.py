@@ -14,6 +14,7 @@ from .._sql.async_session import run_async
 from .._sql.deferred_commit import UNDONE_COMMIT
 from .._sql.session import Session, run_blocking, type_name
 from .._sql.tables import misconfigured
+from .pool_slots import claiming_slot, needs_slot
 from .transaction import own_transaction
 
 T = TypeVar("T")
@@ -80,7 +81,7 @@ class Database:
             try:
                 connection, is_lent = idle.pop(), False
             except IndexError:
-                connection, is_lent = await self._open(loan)
+                connection, is_lent = await self._open_with_slot(loan)
             try:
                 yield connection
             except BaseException:
@@ -96,6 +97,22 @@ class Database:
             elif not _is_django(connection):  # Django keeps its own.
                 idle.append(connection)
 
+    async def _open_with_slot(self, loan: AsyncExitStack) -> tuple[Any, bool]:
+        """Like `_open`, but leave one connection of a pool free. Only a connection shows its pool."""
+        slot = await loan.enter_async_context(AsyncExitStack())  # It ends after the connection has returned.
+        first_loan = await loan.enter_async_context(AsyncExitStack())
+        connection, is_lent = await self._open(first_loan)
+        pool = _pool_of(connection)
+        if not is_lent or not needs_slot(pool):
+            return connection, is_lent
+        claim = slot.enter_context(claiming_slot(pool))
+        if claim.is_granted():
+            return connection, is_lent
+        self._claims.pop(id(connection), None)
+        await first_loan.aclose()  # It may be the last connection.
+        await claim.wait(self._is_async)
+        return await self._open(loan)
+
     async def _open(self, loan: AsyncExitStack) -> tuple[Any, bool]:
         """Return a connection, and whether a pool takes it back when `loan` ends."""
         try:
@@ -104,7 +121,7 @@ class Database:
             raise misconfigured(f"connect has failed: {describe_error(error)}") from error
         if is_lent := not hasattr(connection, "commit"):
             connection = await self._borrow(connection, loan)
-        pool: Any = getattr(connection, "_pool", None)
+        pool = _pool_of(connection)
         if not is_lent and hasattr(pool, "putconn") and not getattr(pool, "close_returns", False):
             await self._resolve(pool.putconn(connection))
             raise misconfigured("pass pool.connection instead of pool.getconn, whose connections would never return")
@@ -145,6 +162,11 @@ class Database:
 
     async def _resolve(self, value: Any) -> Any:
         return await value if self._is_async and inspect.isawaitable(value) else value
+
+
+def _pool_of(connection: object) -> Any:
+    """Return the psycopg pool that has lent the connection, or None."""
+    return getattr(connection, "_pool", None)
 
 
 def _is_django(connection: object) -> bool:

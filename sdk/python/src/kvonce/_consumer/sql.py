@@ -28,6 +28,8 @@ _NODE_DOWN = re.compile(
     r"remote node \S+:\d+ failed(?!.*(not open|closed|terminating))"
     r"|establish any connections to the node|connection marked as essential"
 )
+# The errors of SQLAlchemy's, psycopg's and psycopg2's pools when they have no free connection.
+_POOL_ERRORS = {("sqlalchemy.exc", "TimeoutError"), ("psycopg_pool", "PoolTimeout"), ("psycopg2.pool", "PoolError")}
 # A wrong database, user or password. A failed login has no SQLSTATE in psycopg.
 _LOGIN_REJECTED = re.compile(r'\[(1044|1045|1049|1698)\]|(database|role) ".*" does not exist|authentication failed')
 _ENDED = "the transaction ended before fn returned"
@@ -203,7 +205,8 @@ class _SqlJob(Job):
 def _excuses(job: Job, error: BaseException) -> bool:
     if _is_node_down(error):
         return True
-    if not _is_transient(error):
+    lacks_connection = _is_pool_full(error) and not job.gave_up
+    if not (lacks_connection or _is_transient(error)):
         return False
     job.history = job.history or History()
     job.history.transient_errors += 1
@@ -216,6 +219,10 @@ def _is_node_down(error: BaseException | None) -> bool:
         if state.startswith(("08", "XX")) and _NODE_DOWN.search(describe_error(cause)):  # Others can quote a message.
             return True
     return False
+
+
+def _is_pool_full(error: BaseException) -> bool:
+    return any((type(cause).__module__, type(cause).__name__) in _POOL_ERRORS for cause in causes(error))
 
 
 def _is_transient(error: BaseException) -> bool:

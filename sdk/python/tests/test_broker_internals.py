@@ -1,26 +1,28 @@
-"""The guards that depend on the internals of a broker's library warn once if those are missing."""
+"""If a broker's library lacks one of its internals, the worker stops, or warns if no message is at risk."""
 
+import threading
 from concurrent.futures import Future
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+import kvonce
+import pytest
 from faststream.kafka import KafkaBroker
-from kvonce._brokers.amqp import Channel
 from kvonce.faststream import _share_lifetime, subscribe
+from kvonce.rabbitmq import RabbitSource
 
 
-def test_pika_without_its_table_of_consumers(caplog):
-    def open_and_close(*members):
-        native = Mock(["close", "add_on_close_callback", *members])
-        pika = SimpleNamespace(channel=lambda on_open_callback: on_open_callback() or native)
-        Channel(SimpleNamespace(pika=pika, closed=Future(), submit=lambda call, *_: call())).close()
-        native.close.assert_called_once()
-
-    open_and_close("_consumers")
-    assert "_consumers" not in caplog.text
-    for _ in range(2):
-        open_and_close()
-    assert caplog.text.count("pika lacks _consumers") == 1
+def test_pika_without_its_table_of_consumers(monkeypatch):
+    channel = Mock(["close", "add_on_close_callback"])
+    pika = SimpleNamespace(channel=lambda on_open_callback: on_open_callback() or channel)
+    connection = SimpleNamespace(pika=pika, closed=Future(), submit=lambda call, *_: call(), close=Mock())
+    source = RabbitSource("amqp://127.0.0.1:1", "payments", dead_letter_queue="dead")
+    monkeypatch.setattr(source._brokers, "connect", lambda _: connection)
+    monkeypatch.setattr("kvonce.rabbitmq._check_can_publish", Mock())
+    loop = Mock(closing=threading.Event())
+    loop.warnings.warn.side_effect = lambda *_: loop.closing.set()  # Otherwise it would reconnect forever.
+    with pytest.raises(kvonce.InvalidArgumentError, match=r"lacks _consumers.*use pika 1\.5"):
+        source._receive(loop)
 
 
 def test_faststream_without_its_method_that_reads_a_record(caplog):

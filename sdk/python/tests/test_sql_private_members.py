@@ -1,11 +1,11 @@
-"""A guard warns once if its library lacks a private member, and never with the installed libraries."""
+"""If a library lacks a private member, a call fails before its function, or warns once if no write is at risk."""
 
+import kvonce
 import psycopg
 import pymysql
 import pytest
 import sqlalchemy
-from kvonce._outbox.listeners import defer_insert
-from kvonce._sql import alchemy, private
+from kvonce._sql import private
 from kvonce._sql.commit import refuse_commit
 from kvonce._sql.find_sessions import find_sessions
 from kvonce._sql.session import Session
@@ -28,18 +28,69 @@ def check(caplog):
     return check
 
 
-def test_sqlalchemy(check):
-    engine = sqlalchemy.create_engine("sqlite://", poolclass=sqlalchemy.NullPool)
+@pytest.fixture
+def engine(tmp_path):
+    return sqlalchemy.create_engine(f"sqlite:///{tmp_path}/inbox.db", poolclass=sqlalchemy.NullPool)
+
+
+def drop_member(patch, owner, name):
+    """Imitate a version of SQLAlchemy in which a module, a class or its instances lack the member."""
+    if name in vars(owner):
+        patch.delattr(owner, name)
+    if isinstance(owner, type):
+        initialize = owner.__init__
+
+        def initialize_without_member(self, *args, **kwargs):
+            initialize(self, *args, **kwargs)
+            vars(self).pop(name, None)
+
+        patch.setattr(owner, "__init__", initialize_without_member)
+
+
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [
+        (orm.session, "_sessions"),
+        (orm.SessionTransaction, "_connections"),
+        (orm.Session, "_flushing"),
+        (orm.Session, "_warn_on_events"),
+        (orm.Session, "_trans_context_manager"),
+    ],
+)
+def test_sqlalchemy_is_rejected_before_the_handler(engine, owner, name):
+    inbox, handled = kvonce.SqlInbox("sqlite", "payments"), []
+    with engine.connect() as connection:
+        inbox.create_schema(connection)
+    consumer = kvonce.SqlConsumer(
+        inbox, engine.connect, key=lambda _: "a", handler=lambda *_: handled.append(1), max_attempts=1
+    )
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(private, "_has_checked_sqlalchemy", False, raising=False)
+        drop_member(patch, owner, name)
+        for _ in range(2):
+            with pytest.raises(kvonce.InvalidArgumentError, match=f"lacks {name}.*use SQLAlchemy 2.1"):
+                consumer.attempt(kvonce.BrokerMessage(b""))
+    assert (consumer.attempt(kvonce.BrokerMessage(b"")).status, handled) == ("applied", [1])
+
+
+def test_a_failing_listener_does_not_disturb_the_check_of_sqlalchemy(engine, monkeypatch):
+    def read_tenant(session, _):
+        return session.info["tenant"]
+
+    monkeypatch.setattr(private, "_has_checked_sqlalchemy", False, raising=False)
+    sqlalchemy.event.listen(orm.Session, "after_transaction_create", read_tenant)
+    try:
+        with orm.Session(engine, info={"tenant": "a"}) as session:
+            inbox = kvonce.SqlInbox("sqlite", "payments")
+            inbox.create_schema(session)
+            assert inbox.once(session, "a", lambda _: 1) == 1
+    finally:
+        sqlalchemy.event.remove(orm.Session, "after_transaction_create", read_tenant)
+
+
+def test_sqlalchemy(check, engine):
     with engine.connect() as connection, orm.Session(connection) as session:
-        session.begin()
-        session.flush = lambda: None  # The real one needs _flushing.
-        check(orm.session, "_sessions", lambda: find_sessions(connection))
         check(session, "_close_state", lambda: find_sessions(connection))
-        check(session.get_transaction(), "_connections", lambda: find_sessions(connection))
-        check(session, "_flushing", lambda: alchemy.flush(session))
-        check(session, "_flushing", lambda: defer_insert(connection, "", ()))
-        for owner in (session, connection):
-            check(owner, "_trans_context_manager", Session(owner, "sqlite").is_in_block)
 
 
 def test_psycopg(check):
@@ -48,6 +99,13 @@ def test_psycopg(check):
     for name in ("_exec_command", "_commit_gen"):
         check(connection, name, lambda: refuse_commit(connection, "")())
     check(connection, "_num_transactions", Session(connection, "postgres").is_in_block)
+
+
+def test_psycopg_gets_no_hook_that_a_rollback_could_not_remove(monkeypatch):
+    connection = psycopg.AsyncConnection(psycopg.pq.PGconn.connect_start(b"invalid"))
+    monkeypatch.delattr(psycopg.BaseConnection, "_exec_command")
+    refuse_commit(connection, "a call was cancelled")
+    assert "_commit_gen" not in vars(connection)
 
 
 def test_pymysql(check):

@@ -247,6 +247,7 @@ function explain(error: unknown, groupId: string): string {
 function throwIfLasting(error: unknown, groupId: string, hasConnected: boolean): void {
   const kind = kindOf(error);
   if (error instanceof KvonceError) throw error;
+  if (error instanceof Error && error.cause instanceof KvonceError) throw error.cause; // KafkaJS wraps that of a fetch.
   if (kind.includes("KafkaJSNotImplemented")) throw misconfigured(`register a codec: ${describe(error)}`, error);
   if (kind.includes("AUTHORIZATION_FAILED") || (!hasConnected && kind.includes("KafkaJSSASLAuthenticationError"))) {
     throw accessDenied(explain(error, groupId), error);

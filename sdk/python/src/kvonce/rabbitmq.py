@@ -25,8 +25,9 @@ from ._consumer_message import (
     dead_letter,
 )
 from ._encoding import to_integer
-from ._errors import AuthError, invalid
+from ._errors import AuthError, InvalidArgumentError, invalid
 from ._outbox_event import OutboxEvent
+from ._sql.private import require_members
 from ._sql.tables import misconfigured
 
 __all__ = ["RabbitPublisher", "RabbitSource"]
@@ -87,6 +88,7 @@ class RabbitSource:
                         _check_can_publish(publisher)
                     with closing(self._brokers.connect(connection)) as connection:
                         channel = Channel(connection)
+                        require_members("pika", channel.pika, "_consumers")
                         channel.call("queue_declare", self._dead_letter_queue, passive=True)
                         with closing(_Subscription(self, loop, channel, publisher, over_limit)) as subscription:
                             subscription.start(check_first=check_first, can_check=can_check)
@@ -327,6 +329,8 @@ def _check_can_publish(publisher: Publisher) -> None:
 
 
 def _raise_if_misconfigured(error: BaseException) -> None:
+    if isinstance(error, InvalidArgumentError):
+        raise error
     text = repr(error)
     if "ACCESS_REFUSED" in text or "NOT_ALLOWED" in text:
         raise AuthError(f"RabbitMQ denies access: {text}", "NOT_ALLOWED", "not_applied") from error

@@ -3,7 +3,7 @@
 
 import type { Kafka } from "kafkajs";
 
-import { warnOfMissingMember } from "../sql/private-members.js";
+import { missingMember } from "../sql/private-members.js";
 import { misconfigured } from "../sql/tables.js";
 import type { Connection } from "./kafkajs-topic-ids.js";
 
@@ -94,10 +94,10 @@ export function correctFetches(cluster: Cluster, listener?: TopicListener): void
 
 /** Makes aborted records look like markers, which KafkaJS skips while it still advances past them. */
 function hideAborted(records: Records): void {
-  const missing = missingMember(records);
+  const missing = findMissingMember(records);
   if (missing) {
-    warnOfMissingMember("KafkaJS", missing, "apply the records of aborted transactions");
-    return;
+    const error = missingMember("KafkaJS", missing, "apply the records of aborted transactions");
+    throw Object.assign(error, { retriable: false });
   }
   const upcoming = (records.abortedTransactions ?? []).toSorted((a, b) => Number(b.firstOffset) - Number(a.firstOffset));
   const aborting = new Set<string | undefined>();
@@ -110,7 +110,7 @@ function hideAborted(records: Records): void {
   }
 }
 
-function missingMember({ abortedTransactions, messages }: Records): string | undefined {
+function findMissingMember({ abortedTransactions, messages }: Records): string | undefined {
   if (abortedTransactions === undefined) return "abortedTransactions";
   const last = messages.at(-1); // Records in the formats that predate transactions have neither member.
   if (abortedTransactions.length === 0 || !last) return undefined;

@@ -5,7 +5,7 @@ import type { Consumer, EachBatchPayload, KafkaMessage } from "kafkajs";
 import { type Delivery, Lane, type Loop } from "../consumer/loop.js";
 import { describe } from "../consumer/message.js";
 import { sleepUntil } from "../core/timing.js";
-import { warnOfMissingMember } from "../sql/private-members.js";
+import { missingMember } from "../sql/private-members.js";
 import { bufferLoad, COMMIT_MS } from "./kafka-progress.js";
 import type { Origin } from "./kafka-record.js";
 import type { Sockets } from "./kafkajs-sockets.js";
@@ -40,7 +40,7 @@ class Partition extends Lane {
 export class Member {
   private readonly consumer: Consumer;
   readonly #partitions = new Map<string, Partition>();
-  readonly #fetching = new Set<number>();
+  readonly #fetching = new Set<number | undefined>();
   #awaitsJoin = false;
   #failure: Error | undefined;
   #abandonCommit: (() => void) | undefined;
@@ -65,7 +65,9 @@ export class Member {
       this.#abandonCommit?.(); // KafkaJS would retry it with the same coordinator.
     });
     consumer.on(FETCH_START, ({ payload }) => {
-      this.#fetching.add(nodeOf(payload));
+      const node = nodeOf(payload);
+      if (node === undefined) fail(missingMember("KafkaJS", "the nodeId of a fetch", "skip records after a rebalance"));
+      this.#fetching.add(node);
       // KafkaJS does not repeat a failed join. It fetches at its old position, even outside the group.
       if (this.#awaitsJoin) this.#failure ??= new Error("an attempt to rejoin the group did not complete");
     });
@@ -171,8 +173,6 @@ function resume(partition: Partition): void {
 }
 
 /** KafkaJS's types omit this field. */
-function nodeOf(payload: unknown): number {
-  const { nodeId } = payload as { nodeId?: number };
-  if (nodeId === undefined) warnOfMissingMember("KafkaJS", "the nodeId of a fetch", "skip records after a rebalance");
-  return nodeId ?? -1;
+function nodeOf(payload: unknown): number | undefined {
+  return (payload as { nodeId?: number }).nodeId;
 }

@@ -2,7 +2,7 @@
 
 import { adapterOf, property, unsupported } from "./adapter.js";
 import { runningEnclosingCalls } from "./overlap.js";
-import { warnOfMissingMember } from "./private-members.js";
+import { missingMember, warnOfMissingMember } from "./private-members.js";
 import { markSeparate, type Origin, rejectStrayWrite, setOrigin } from "./stray-writes.js";
 import type { SqlAdapter, SqlClient } from "./types.js";
 
@@ -86,11 +86,13 @@ function withParents(transaction: Transaction | null | undefined): Transaction[]
 
 const checked = new WeakSet<Transaction>();
 
-/** Sequelize creates `finished` when the transaction ends, so only then can its absence be seen. */
 function checkMembers(transaction: Transaction): void {
   if (checked.has(transaction)) return;
+  if (!("parent" in transaction)) {
+    throw missingMember("Sequelize", "Transaction.parent", "reject the writes of a nested transaction");
+  }
   checked.add(transaction);
-  if (!("parent" in transaction)) warnOfMissingMember("Sequelize", "Transaction.parent");
+  // Sequelize creates `finished` when the transaction ends, so only then can its absence be seen.
   transaction.afterCommit(() => {
     if (!transaction.finished) warnOfMissingMember("Sequelize", "Transaction.finished");
   });

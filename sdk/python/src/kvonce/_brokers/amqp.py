@@ -14,7 +14,6 @@ from typing import Any
 import pika
 
 from .._errors import invalid
-from .._sql.private import private_member
 from .amqp_watchdog import Watchdog
 
 Parameters = str | pika.connection.Parameters | Sequence[str | pika.connection.Parameters]
@@ -139,7 +138,7 @@ class Channel:
         def close() -> None:
             # pika would cancel the subscription first. With a single active consumer, the next
             # one would then get later messages before ours are returned.
-            if consumers := private_member("pika", self.pika, "_consumers"):
+            if consumers := getattr(self.pika, "_consumers", None):  # A source checks it before it subscribes.
                 consumers.clear()
             self.pika.close()
 

@@ -62,13 +62,13 @@ class _PsycopgHook:
     """
 
     def __init__(self, connection: Any) -> None:
-        for name in ("_exec_command", "_commit_gen"):  # Replacing a missing method would have no effect.
-            private_member("psycopg", connection, name)
         self.errors: list[Exception] = []
         self.checks_status = False
         self._connection = connection
-        connection._exec_command = self
-        connection._commit_gen = self._commit
+        # Half of the hook would outlast a rollback, and fail the next transaction.
+        if all(private_member("psycopg", connection, name) for name in ("_exec_command", "_commit_gen")):
+            connection._exec_command = self
+            connection._commit_gen = self._commit
 
     def __call__(self, command: object, *args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
         execute = partial(type(self._connection)._exec_command, self._connection)

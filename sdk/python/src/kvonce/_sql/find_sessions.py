@@ -1,4 +1,7 @@
-"""Finds the SQLAlchemy sessions of a connection, and the connections and state of a session."""
+"""Finds the SQLAlchemy sessions of a connection, and the connections and state of a session.
+
+`require_sqlalchemy_members` has checked the private members that this file reads directly.
+"""
 
 import sys
 from typing import Any
@@ -11,8 +14,8 @@ def find_sessions(owner: Any) -> list[Any]:
     if not hasattr(owner, "exec_driver_sql"):
         return [owner() if callable(owner) else owner]  # A scoped_session is a factory.
     # SQLAlchemy has no public way from a Connection to its Session. valuerefs() is safe among threads.
-    registry = private_member("SQLAlchemy", sys.modules.get("sqlalchemy.orm.session"), "_sessions")
-    sessions = (reference() for reference in (registry.valuerefs() if registry else ()))
+    registry = sys.modules["sqlalchemy.orm.session"]._sessions
+    sessions = (reference() for reference in registry.valuerefs())
     found = [session for session in sessions if session is not None and _may_use(session, owner)]
     # A failed flush rolls back at once, so the session that is likely in use gets the innermost savepoint.
     return sorted(found, key=lambda session: session.in_transaction())
@@ -20,17 +23,18 @@ def find_sessions(owner: Any) -> list[Any]:
 
 def joined_transactions(session: Any) -> dict[Any, Any]:
     """Return the session's connections, each with the transaction or savepoint that it uses there."""
-    joined = private_member("SQLAlchemy", session.get_transaction(), "_connections") or {}
+    outermost = session.get_transaction()
+    joined = {} if outermost is None else outermost._connections
     return {connection: transaction for connection, transaction, *_ in joined.values()}
 
 
 def is_flushing(session: Any) -> bool:
-    return bool(private_member("SQLAlchemy", session, "_flushing"))
+    return bool(session._flushing)
 
 
 def is_in_block(owner: Any) -> bool:
     """Report whether a `with` block, such as that of begin(), controls the owner's transaction."""
-    return bool(private_member("SQLAlchemy", owner, "_trans_context_manager"))
+    return bool(owner._trans_context_manager)
 
 
 def has_unflushed_objects(owner: Any) -> bool:
@@ -40,7 +44,7 @@ def has_unflushed_objects(owner: Any) -> bool:
 def _may_use(session: Any, connection: Any) -> bool:
     """The session may belong to another thread, so this must not iterate over its connections."""
     transaction = session.get_transaction()
-    if connection in (private_member("SQLAlchemy", transaction, "_connections") or ()):
+    if transaction is not None and connection in transaction._connections:
         return True
     is_closed = getattr(private_member("SQLAlchemy", session, "_close_state"), "name", "") == "CLOSED"
     can_begin = getattr(session, "autobegin", True) and not is_closed

@@ -25,7 +25,7 @@ from .alchemy import SqlAlchemyCursor, flush, has_begun, has_work, nested_transa
 from .commit_hooks import abandoning_on_failure, awaits_real_commit
 from .deferred_commit import UNDONE_COMMIT, committing_afterwards
 from .find_sessions import find_sessions, has_unflushed_objects, is_in_block
-from .private import private_member
+from .private import private_member, require_sqlalchemy_members
 from .rollback import without_rollback
 from .watcher import calls
 
@@ -61,6 +61,8 @@ class Session:
 
     def __init__(self, connection: Any, dialect: str) -> None:
         self._is_sqlalchemy = hasattr(connection, "begin_nested")
+        if self._is_sqlalchemy:
+            require_sqlalchemy_members()
         self._connection = connection
         self._dialect = dialect
         self._is_django = hasattr(connection, "in_atomic_block")

@@ -31,25 +31,26 @@ func (a *api) get(w http.ResponseWriter, r *request) *problem.Details {
 		return reject(compareFailed, "If-Match failed: the current ETag is %s", entityTag(kv.GetModRevision(), r.form()))
 	}
 	w.Header().Set("ETag", entityTag(kv.GetModRevision(), r.form()))
-	if !none.holds(kv.GetModRevision()) {
-		w.Header().Set("Vary", "Accept")
-		w.WriteHeader(http.StatusNotModified)
-		return nil
-	}
 	if withHeaders {
-		writeValueWithHeaders(w, kv)
-		return nil
+		setVersionHeaders(w, kv)
 	}
-	r.writeKey(w, kv)
+	switch {
+	case !none.holds(kv.GetModRevision()):
+		setKeyHeaders(w, kv) // A cache updates its stored response with these.
+		w.WriteHeader(http.StatusNotModified)
+	case withHeaders:
+		setKeyHeaders(w, kv)
+		writeBytes(w, valueWithHeaders, kv.GetValue())
+	default:
+		r.writeKey(w, kv)
+	}
 	return nil
 }
 
-func writeValueWithHeaders(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
-	setKeyHeaders(w, kv)
+func setVersionHeaders(w http.ResponseWriter, kv *kvoncev1.KeyValue) {
 	setNumber(w, "Kvonce-Version", kv.GetVersion())
 	setNumber(w, "Kvonce-Create-Revision", kv.GetCreateRevision())
 	setNumber(w, "Kvonce-Mod-Revision", kv.GetModRevision())
-	writeBytes(w, valueWithHeaders, kv.GetValue())
 }
 
 // setKeyHeaders sets the headers of every representation. It moves the remaining TTL to a header,

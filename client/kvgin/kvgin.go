@@ -53,7 +53,8 @@ func Context(r *http.Request) *gin.Context {
 type chain struct {
 	c        *gin.Context
 	returned bool // false after a replay, a rejection or a panic
-	written  bool // whether the handlers have begun the response, and not only set its status
+	// finalStatus is set if the handlers have sent their header without a body, as AbortWithStatus does.
+	finalStatus int
 }
 
 type chainKey struct{}
@@ -77,8 +78,10 @@ func (ch *chain) runInside(protected http.Handler) {
 		}
 	}()
 	protected.ServeHTTP(c.Writer, request)
-	if ch.written {
-		c.Writer.WriteHeaderNow() // An outer middleware must not change a status that was final.
+	// An outer middleware must not change a status that was final. A body sends the header itself,
+	// unless an outer middleware holds that body, in which case it may still change the header.
+	if ch.finalStatus != 0 && ch.finalStatus == c.Writer.Status() {
+		c.Writer.WriteHeaderNow()
 	}
 }
 
@@ -119,8 +122,10 @@ func (ch *chain) resumeBuffered(w http.ResponseWriter, r *http.Request) {
 		inner.status = outer.Status()
 		inner.WriteHeaderNow()
 	}
-	ch.written = inner.Written()
-	if !ch.written && len(c.Errors) > earlierErrors && inner.status < http.StatusBadRequest {
+	if inner.Written() && !inner.hasBody {
+		ch.finalStatus = inner.status
+	}
+	if !inner.Written() && len(c.Errors) > earlierErrors && inner.status < http.StatusBadRequest {
 		inner.status = http.StatusInternalServerError
 	}
 	inner.WriteHeaderNow()

@@ -17,6 +17,7 @@ type writer struct {
 	gin.ResponseWriter // only for Header, CloseNotify and Pusher
 	to                 http.ResponseWriter
 	status, size       int
+	hasBody            bool // whether Write was called, even with no bytes
 }
 
 func (w *writer) Status() int                       { return w.status }
@@ -42,6 +43,7 @@ func (w *writer) WriteHeaderNow() {
 
 func (w *writer) Write(b []byte) (int, error) {
 	w.WriteHeaderNow()
+	w.hasBody = true
 	n, err := w.to.Write(b)
 	w.size += n
 	return n, err

@@ -52,6 +52,11 @@ func (r *Request) Replay(result []byte) {
 		w.Header()[name] = []string{}
 	}
 	stored.Header.Del(omittedHeader)
+	// Every stored response has a length, even if its handler declared none. An outer compressor that
+	// has announced its coding may take a short length as a reason to send the body unchanged.
+	if w.Header().Get("Content-Encoding") != "" {
+		stored.Header.Del("Content-Length")
+	}
 	maps.Copy(w.Header(), stored.Header)
 	for name := range stored.Trailer {
 		w.Header().Add("Trailer", name)
@@ -61,8 +66,17 @@ func (r *Request) Replay(result []byte) {
 	if stored.StatusCode != http.StatusOK || stored.ContentLength != 0 {
 		w.WriteHeader(stored.StatusCode)
 	}
-	_, _ = io.Copy(w, stored.Body)
+	writeAtOnce(w, stored.Body)
 	maps.Copy(w.Header(), stored.Trailer)
+}
+
+// writeAtOnce avoids io.Copy, which would truncate the body if an outer compressor reports more bytes
+// than it was given. That of gin-contrib/gzip does so when it releases the bytes that it has held.
+func writeAtOnce(w io.Writer, stored io.Reader) {
+	body, _ := io.ReadAll(stored) // The source is in memory.
+	if len(body) > 0 {
+		_, _ = w.Write(body) // a write error means the caller has disconnected
+	}
 }
 
 // decoders has a decoder for each content coding that the standard library supports.

@@ -25,7 +25,8 @@ import (
 //   - A retry gets the stored response, with an Idempotent-Replayed header and without cookies.
 //   - A retry waits briefly for a running attempt, and then gets 409 with Retry-After; see Wait.
 //   - A different request with the same key gets 422, as does a permanently rejected request.
-//   - Responses with a status below 500 are stored, except 408, 425 and 429.
+//   - Responses with a status below 500 are stored, except 408, 425 and 429. For a webhook, the only
+//     4xx status that is stored is 402; see KeyFunc.
 //   - After a status in Refusals, or a call to [NothingDone], a retry runs the handler again.
 //   - If the handler returns any other status, panics or crashes, the request becomes uncertain,
 //     unless Rerunnable is set. Retries get 409 until an operator runs "kvclient inbox resolve".
@@ -49,11 +50,11 @@ type Middleware struct {
 	// Service is the inbox consumer name that all instances of the service share. It is required.
 	Service string
 	// Principal returns the authenticated caller, such as a tenant or user. It is required. Each
-	// principal has its own keys and responses. For a public endpoint, return [Anonymous].
+	// principal has its own keys and responses. For a public endpoint or a webhook, return
+	// [Anonymous].
 	//
-	// An empty principal results in 500, unless KeyFunc is set. A principal that consists only of
-	// placeholders, such as "<nil>" or "null:null", always does. One such as "null:42" causes a
-	// single warning.
+	// An empty principal results in 500. So does one that consists only of placeholders, such as
+	// "<nil>" or "null:null". One such as "null:42" causes a single warning.
 	Principal func(*http.Request) string
 	// KeyFunc, if set, returns the key to use instead of the Idempotency-Key header, such as a
 	// webhook's delivery ID. It must not modify body. If it returns an error, the caller gets 400
@@ -62,6 +63,10 @@ type Middleware struct {
 	//
 	// Verify a webhook's signature in an outer handler. Otherwise a forged request can claim the
 	// key.
+	//
+	// A request with such a key and the principal [Anonymous] counts as a webhook. Its provider
+	// redelivers it after any error status, so a 4xx other than 402 is a failure like a 5xx. Respond
+	// with 200 to an event that you ignore.
 	//
 	// A key from KeyFunc is scoped to Service and Principal but not to the path, so give each
 	// webhook endpoint its own Service. Because providers read only the status, a duplicate never
@@ -325,7 +330,7 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 		return nil, client.NotSent(errNotStored)
 	case r.panicked != nil:
 		return nil, r.notStored(fmt.Sprint("the handler panicked: ", r.panicked))
-	case status >= http.StatusInternalServerError || slices.Contains(transientStatuses, status):
+	case r.isFailure(status):
 		return nil, r.notStored(fmt.Sprint("status ", status))
 	case r.response.Silent() && r.writesErrorsLate():
 		return nil, r.notStored("the handler wrote nothing, and its router may still write an error")
@@ -336,10 +341,17 @@ func (r *run) do(ctx context.Context, w *client.Work) ([]byte, error) {
 	default:
 		r.result = r.response.Record(r.MaxResponse)
 	}
-	if r.KeyFunc != nil && status >= http.StatusBadRequest {
-		r.request.WarnOnce("status %d is stored, so no redelivery runs the handler; if one should, call NothingDone", status)
-	}
 	return r.result, nil
+}
+
+// isFailure reports whether the caller may retry after the status, and expect another result.
+func (r *run) isFailure(status int) bool {
+	if status >= http.StatusInternalServerError || slices.Contains(transientStatuses, status) {
+		return true
+	}
+	// A provider redelivers a webhook after any error status, such as the 404 of an event that has
+	// overtaken its order. A 402 stays final, because a retry could turn a declined payment into a charge.
+	return r.request.IsWebhook() && status >= http.StatusBadRequest && status != http.StatusPaymentRequired
 }
 
 // acceptRefusal reports whether the status means that the handler did nothing.

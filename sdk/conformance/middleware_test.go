@@ -42,6 +42,7 @@ var middlewareCases = map[string]func(*order){
 	"mounted twice":         testMountedTwice,
 	"legacy keys":           testLegacyKeys,
 	"custom key":            testCustomKey,
+	"rejected webhook":      testRejectedWebhook,
 	"imported key":          testImportedWebhook,
 	"custom fingerprint":    testCustomFingerprint,
 	"error format":          testErrorFormat,
@@ -279,10 +280,11 @@ func testEmptyPrincipal(o *order) {
 	})
 	o.ran(1)
 
-	webhook := o.another("custom")
-	webhook = webhook.withBody(fmt.Sprintf(`{"id": %q}`, webhook.id))
-	webhook.with("X-User", "").succeeds()
-	webhook.replays(http.StatusCreated, doneBody)
+	webhook := o.anotherEvent("custom")
+	webhook.succeeds()
+	webhook.with("X-User", "").everywhere(func(o *order) {
+		require.Equal(o, http.StatusInternalServerError, sendUntilDone(o.T, o.request()).status, o.describe())
+	})
 	webhook.ran(1)
 }
 
@@ -335,6 +337,32 @@ func testCustomKey(o *order) {
 	withID(o.id+"large").with("X-Do", "large").responds(http.StatusCreated, largeBody)
 	withID(o.id+"large").replays(http.StatusCreated, "")
 	o.ran(len(requests) + 2)
+}
+
+// A webhook can overtake the order that it refers to, so its 4xx is a failure, unless it is 402.
+func testRejectedWebhook(o *order) {
+	for _, status := range []string{"400", "404", "409", "422"} {
+		uncertain := o.anotherEvent("custom")
+		uncertain.with("X-Status", status).fail()
+		uncertain.rejected("409 UNCERTAIN unknown")
+		uncertain.ran(1)
+	}
+	rerunnable := o.anotherEvent("custom-rerunnable").with("X-Status", "404")
+	refused := o.anotherEvent("custom").with("X-Status", "401")
+	for _, o := range []*order{rerunnable, refused} {
+		o.fail()
+		o.with("X-Status").succeeds()
+		o.ran(2)
+	}
+	for status, o := range map[int]*order{
+		http.StatusPaymentRequired: o.anotherEvent("custom-rerunnable"),
+		http.StatusNotFound:        o.anotherEvent("custom-rerunnable").with("X-User", "alice"),
+		http.StatusConflict:        o.another("rerunnable"),
+	} {
+		o.with("X-Status", strconv.Itoa(status)).responds(status, doneBody)
+		o.replays(status, doneBody)
+		o.ran(1)
+	}
 }
 
 func testCustomFingerprint(o *order) {

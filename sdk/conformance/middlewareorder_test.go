@@ -31,6 +31,12 @@ func (o order) another(variant string) *order {
 	return &o
 }
 
+// anotherEvent is like another, for a variant that takes the key from the body.
+func (o order) anotherEvent(variant string) *order {
+	event := o.another(variant)
+	return event.withBody(fmt.Sprintf(`{"id": %q}`, event.id))
+}
+
 func (o order) with(header string, values ...string) *order {
 	o.header = o.header.Clone()
 	o.header[header] = values

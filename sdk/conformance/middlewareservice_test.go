@@ -91,6 +91,8 @@ func goVariants(common idempotent.Middleware) map[string]idempotent.Middleware {
 		m.Wait = 10 * time.Minute
 		variants["waiting"+suffix] = m
 	}
+	custom.Rerunnable = true
+	variants["custom-rerunnable"] = custom
 	return variants
 }
 

@@ -19,7 +19,7 @@ func (r *Request) identifyCaller() bool {
 	switch placeholder, only := placeholderIn(r.principal); {
 	case r.principal == Anonymous:
 		r.principal = ""
-	case r.principal == "" && r.KeyFunc == nil: // A webhook has a signature instead of a user.
+	case r.principal == "":
 		r.rejectCaller("an empty string")
 		return false
 	case only:
@@ -31,10 +31,13 @@ func (r *Request) identifyCaller() bool {
 	return true
 }
 
+// IsWebhook reports whether an identified request has a custom key and the principal [Anonymous].
+func (r *Request) IsWebhook() bool { return r.KeyFunc != nil && r.principal == "" }
+
 // rejectCaller responds to a request whose principal would let callers see each other's responses.
 func (r *Request) rejectCaller(principal string) {
 	r.Warn("Principal returned %s, which does not identify a caller; authenticate before this middleware, "+
-		"and reject anonymous requests there, or return %s.Anonymous if the endpoint is public", principal, r.Package)
+		"and reject anonymous requests there, or return %s.Anonymous for a public endpoint or a webhook", principal, r.Package)
 	r.WriteRefused(Internal("the service could not identify the caller"))
 }
 

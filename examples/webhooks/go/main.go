@@ -65,7 +65,8 @@ func deliveryID(r *http.Request, _ []byte) (string, error) {
 
 func rawBody(_ *http.Request, body []byte) ([]byte, error) { return body, nil }
 
-// handle performs the side effect.
+// handle performs the side effect. It also responds with 200 to an event that it ignores, because a
+// 4xx status counts as a failed delivery.
 func handle(_ http.ResponseWriter, r *http.Request) {
 	fmt.Println("handled", r.Header.Get("X-GitHub-Delivery"))
 }

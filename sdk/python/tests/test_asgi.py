@@ -300,8 +300,9 @@ def test_a_placeholder_principal_is_not_shared(principal):
     assert server.nodes.calls() == []
 
 
-def test_an_empty_principal_is_not_shared():
-    server = Server(lambda _, __, send: respond(send), principal=lambda _: "")
+@pytest.mark.parametrize("options", [{}, {"key": lambda *_: "id"}])
+def test_an_empty_principal_is_not_shared(options):
+    server = Server(lambda _, __, send: respond(send), principal=lambda _: "", **options)
     with pytest.raises(ValueError, match=r"principal returned an empty string; authenticate .*kvonce.asgi.ANONYMOUS"):
         server.run()
     assert server.nodes.calls() == []
@@ -312,7 +313,6 @@ def test_an_empty_principal_is_not_shared():
     [
         (ANONYMOUS, {}, "request 0:,4:POST,1:/,1:k,"),
         (ANONYMOUS, {"key": lambda *_: "id"}, "id"),
-        ("", {"key": lambda *_: "id"}, "id"),
     ],
 )
 def test_public_endpoints_and_webhooks_have_the_keys_of_the_empty_principal(principal, options, key):

@@ -32,11 +32,21 @@ def test_statuses_that_ask_for_a_retry(caplog, status, options, freed):
     assert ("rate limiter" in caplog.text) == (status == 429 and not freed)
 
 
-@pytest.mark.parametrize(("options", "warnings"), [({}, 0), ({"key": lambda *_: "id"}, 1)])
-def test_a_stored_rejection_of_a_webhook_is_logged(caplog, options, warnings):
-    server = Server(responding(404), **options)
-    assert (server.run(), server.run()) == (404, 404)
-    assert caplog.text.count("nothing_done") == warnings
+@pytest.mark.parametrize(
+    ("status", "options", "ending"),
+    [
+        (404, {}, "abandon"),
+        (422, {"rerunnable": True}, "abandon"),
+        (200, {}, "complete"),
+        (402, {}, "complete"),
+        (404, {"principal": lambda _: "alice"}, "complete"),
+        (404, {"key": None}, "complete"),
+    ],
+)
+def test_a_rejected_webhook_is_a_failure(status, options, ending):
+    server = Server(responding(status), **{"key": lambda *_: "id"} | options)
+    assert server.run() == status
+    assert server.nodes.calls() == ["begin", ending]
 
 
 def test_a_handler_that_outlives_an_outer_timeout_causes_one_warning(caplog):

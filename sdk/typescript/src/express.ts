@@ -59,11 +59,15 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
   service: string;
   /**
    * Returns the authenticated caller. Callers with the same principal share keys and can receive
-   * each other's responses. For a public endpoint, return `ANONYMOUS`. An empty string is an error,
-   * unless `key` is set.
+   * each other's responses. For a public endpoint or a webhook, return `ANONYMOUS`. An empty string
+   * is an error.
    */
   principal: (req: Req) => string | Promise<string>;
-  /** Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID. */
+  /**
+   * Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID. With the
+   * principal `ANONYMOUS`, a 4xx status other than 402 is then a failure like a 5xx, so respond with
+   * 200 to an event that you ignore.
+   */
   key?: ((req: Req, body: Buffer) => string | undefined) | undefined;
   /** Returns the data that a retry must repeat, instead of the request's content. */
   fingerprint?: ((req: Req, body: Buffer) => Data) | undefined;
@@ -71,7 +75,7 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
   required?: readonly string[] | undefined;
   /** Headers of your own that a retry must repeat. */
   deciding?: readonly string[] | undefined;
-  /** A retry may run the handler again after a crash, or a status of 408, 425, 429 or 5xx. */
+  /** A retry may run the handler again after a crash, a status of 408, 425, 429 or 5xx, or a webhook's 4xx. */
   rerunnable?: boolean | undefined;
   /** How long a crashed instance blocks the retries of its requests. Default: 10,000. */
   leaseMs?: number | undefined;
@@ -193,6 +197,7 @@ class Exchange<Req extends IncomingMessage> {
   #label: Uint8Array = Buffer.alloc(0); // the message key, as warnings show it
   #buffer: BufferedResponse | undefined; // undefined until the handler runs
   #unstored = false; // the handler finished with a response that is not meant to be stored
+  #isWebhook = false; // the request has a custom key and an anonymous caller
 
   constructor(
     private readonly settings: ReturnType<typeof settingsOf<Req>>,
@@ -254,12 +259,11 @@ class Exchange<Req extends IncomingMessage> {
     // A default or a placeholder would let callers see each other's responses.
     const remedy =
       "authenticate before this middleware, and reject anonymous requests there, " +
-      'or return ANONYMOUS from "kvonce/express" if the endpoint is public';
+      'or return ANONYMOUS from "kvonce/express" for a public endpoint or a webhook';
     if (typeof principal !== "string") {
       throw new TypeError(`principal must return a string, not ${typeName(principal)}; ${remedy}`);
     }
-    // A webhook has a signature instead of a user.
-    if (principal === "" && !this.settings.key) {
+    if (principal === "") {
       throw new TypeError(`principal returned an empty string, which does not identify a caller; ${remedy}`);
     }
     const { placeholder, only } = placeholderIn(principal);
@@ -273,15 +277,16 @@ class Exchange<Req extends IncomingMessage> {
     return principal;
   }
 
-  async #messageKey(key: string): Promise<PrivateKey> {
-    const principal = await this.#principal();
+  #messageKey(principal: string, key: string): PrivateKey {
     const build = (name: string) => (this.settings.key ? customMessageKey(name, key) : messageKey(this.req, name, key));
     // The principal may be a credential, such as an API key.
     return new PrivateKey(build(principal), build(principal && "***"));
   }
 
   async #serveOnce(key: string): Promise<void> {
-    const name = await this.#messageKey(key);
+    const principal = await this.#principal();
+    this.#isWebhook = this.settings.key !== undefined && principal === "";
+    const name = this.#messageKey(principal, key);
     if (!this.#claim(name)) {
       this.next();
       return;
@@ -375,7 +380,7 @@ class Exchange<Req extends IncomingMessage> {
     this.#warnOfMistakes(isRefusal && !run.nothingDone);
     run.nothingDone ||= isRefusal;
     const reason = response ? `status ${response.status}` : "the response is incomplete";
-    if (run.nothingDone || !response || response.status >= 500 || TRANSIENT_STATUSES.includes(response.status)) {
+    if (run.nothingDone || !response || this.#isFailure(response.status)) {
       this.#unstored = true;
       if (!run.nothingDone) this.#warn(`the response was not stored: ${reason}`);
       if (!run.nothingDone && response?.status === 429 && !this.settings.rerunnable) {
@@ -385,12 +390,16 @@ class Exchange<Req extends IncomingMessage> {
       throw run.nothingDone ? new NotSent(reason) : new Error(reason);
     }
     const { key, maxResponse } = this.settings;
-    if (key && response.status >= 400) {
-      const text = `${reason} is stored, so no redelivery runs the handler; if one should, call nothingDone`;
-      this.#warnOnce("rejection", text);
-    }
     // A webhook provider would take 410 for a failure.
     return record(key && exceeds(response, maxResponse) ? empty(response.status) : response, maxResponse);
+  }
+
+  /** Whether the caller may retry after the status, and expect another result. */
+  #isFailure(status: number): boolean {
+    if (status >= 500 || TRANSIENT_STATUSES.includes(status)) return true;
+    // A provider redelivers a webhook after any error status, such as the 404 of an event that has
+    // overtaken its order. A 402 stays final, because a retry could turn a declined payment into a charge.
+    return this.#isWebhook && status >= 400 && status !== 402;
   }
 
   /**

@@ -176,6 +176,7 @@ test("a request that cannot be identified does not reach the cluster", async (t)
     [{ principal: async () => undefined }, /principal must return a string, not undefined; authenticate/],
     [{ principal: (req) => String(req.user?.id) }, /principal returned "undefined", .* authenticate/],
     [{ principal: (req) => req.user?.id ?? "" }, /principal returned an empty string, .* authenticate .* ANONYMOUS/],
+    [{ principal: () => "", key: () => "id", handler: (_, res) => res.end() }, /principal returned an empty string/],
     [{ principal: () => "undefined:undefined" }, /principal returned "undefined"/],
     [{ principal: () => "null/[object Object]" }, /principal returned "null"/],
     [{ principal: () => "NaN-null" }, /principal returned "NaN"/],
@@ -578,11 +579,19 @@ test("an undeclared 429 names the remedy for a rate limiter", async (t) => {
   assert.equal(warnings.filter((warning) => warning.includes("rate limiter")).length, 1);
 });
 
-test("a stored rejection of a webhook causes one warning", async (t) => {
-  for (const key of [undefined, () => "id"]) {
-    const { post, warnings } = await serve(t, { key, handler: (_, res) => res.writeHead(404).end() });
-    assert.deepEqual([(await post()).status, (await post()).status], [404, 404]);
-    assert.equal(warnings.filter((warning) => warning.includes("nothingDone")).length, key ? 1 : 0);
+test("a rejected webhook is a failure", async (t) => {
+  for (const [status, options, expected] of [
+    [404, {}, "abandon"],
+    [422, { rerunnable: true }, "abandon"],
+    [200, {}, "complete"],
+    [402, {}, "complete"],
+    [404, { principal: () => "alice" }, "complete"],
+    [404, { key: undefined }, "complete"],
+  ]) {
+    const handler = (_, res) => res.writeHead(status).end();
+    const { post, ending } = await serve(t, { key: () => "id", handler, ...options });
+    assert.equal((await post()).status, status);
+    assert.equal((await ending()).call, expected);
   }
 });
 

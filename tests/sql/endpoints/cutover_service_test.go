@@ -44,7 +44,7 @@ const (
 
 func (s setup) principal(r *http.Request) string {
 	if s.webhook {
-		return ""
+		return idempotent.Anonymous
 	}
 	return principal(r)
 }

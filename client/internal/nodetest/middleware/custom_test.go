@@ -1,6 +1,7 @@
 package middleware
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -37,7 +38,7 @@ func eventType(_ *http.Request, body []byte) ([]byte, error) {
 // call uses a new consumer name.
 func webhooks(c *client.Client) idempotent.Middleware {
 	return idempotent.Middleware{Client: c, Service: rand.Text(), KeyFunc: eventID,
-		Principal: func(r *http.Request) string { return r.URL.Query().Get("tenant") }}
+		Principal: func(r *http.Request) string { return cmp.Or(r.URL.Query().Get("tenant"), idempotent.Anonymous) }}
 }
 
 // expect sends a JSON body with the send function, and checks the resulting status and summary.
@@ -194,7 +195,7 @@ func TestFingerprintFuncWithTheIdempotencyKeyHeader(t *testing.T) {
 }
 
 func TestDuplicateWebhookGetsOriginalStatusWithoutBody(t *testing.T) {
-	for _, status := range []int{http.StatusAccepted, http.StatusBadRequest} {
+	for _, status := range []int{http.StatusAccepted, http.StatusPaymentRequired} {
 		m, runs := webhooks(open(t)), 0
 		m.MaxResponse = 10
 		h := m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -61,15 +61,6 @@ func TestStatusesThatAskForARetry(t *testing.T) {
 	}
 }
 
-func TestStoredRejectionOfAWebhookIsLogged(t *testing.T) {
-	s := newSupervised(t)
-	s.thrice(s.Wrap(http.NotFoundHandler()))
-	require.NotContains(t, s.log.String(), "NothingDone")
-	s.KeyFunc = func(*http.Request, []byte) (string, error) { return "id", nil }
-	require.Equal(t, http.StatusNotFound, s.thrice(s.Wrap(http.NotFoundHandler())))
-	require.Contains(t, s.log.String(), "NothingDone")
-}
-
 func TestMountedTwice(t *testing.T) {
 	s, handler := newSupervised(t), &counting{status: http.StatusCreated}
 	other := s.Middleware

@@ -41,11 +41,12 @@ func TestAnonymousKeepsTheKeysOfTheEmptyPrincipal(t *testing.T) {
 	require.Equal(t, client.MessageCompleted, record.State)
 }
 
-func TestCustomKeyNeedsNoPrincipal(t *testing.T) {
-	s := newSupervised(t)
-	s.KeyFunc = func(*http.Request, []byte) (string, error) { return "delivery-1", nil }
+// Two callers with the same key and body would otherwise share one response.
+func TestEmptyPrincipalIsRejectedWithACustomKey(t *testing.T) {
+	s, handler := newSupervised(t), &counting{status: http.StatusCreated}
+	s.KeyFunc = fixedDeliveryID
 	s.Principal = func(*http.Request) string { return "" }
-	require.Equal(t, http.StatusNotFound, s.post(t.Context(), httptest.NewRecorder(), http.NotFound).Code)
-	s.Principal = anonymousCaller
-	require.Equal(t, http.StatusNotFound, s.retry().Code, "both principals have the same keys")
+	require.Equal(t, http.StatusInternalServerError, s.thrice(s.Wrap(handler)))
+	require.Zero(t, handler.runs)
+	s.awaitLog("return idempotent.Anonymous")
 }

@@ -25,6 +25,7 @@ const VARIANTS = {
   "waiting-custom": { waitMs: 600_000, key: (_, body) => JSON.parse(body).id },
   formatted: { formatError: ({ code, outcome, status }) => ({ error: { code, outcome, status } }) },
   custom: { key: (_, body) => JSON.parse(body).id },
+  "custom-rerunnable": { rerunnable: true, key: (_, body) => JSON.parse(body).id },
   fingerprinted: { fingerprint: (_, body) => JSON.parse(body).type },
 };
 

@@ -29,6 +29,7 @@ VARIANTS = {
     "waiting-custom": {"wait": 600, "key": lambda _, body: json.loads(body).get("id")},
     "formatted": {"format_error": lambda p: {"error": {"code": p.code, "outcome": p.outcome, "status": p.status}}},
     "custom": {"key": lambda _, body: json.loads(body).get("id")},
+    "custom-rerunnable": {"rerunnable": True, "key": lambda _, body: json.loads(body).get("id")},
     "fingerprinted": {"fingerprint": lambda _, body: json.loads(body)["type"]},
 }
 

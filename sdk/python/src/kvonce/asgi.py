@@ -63,16 +63,18 @@ class IdempotencyMiddleware:
     Args:
         service: The inbox consumer that all instances of the service share.
         principal: Returns the authenticated caller, directly or as an awaitable. Callers with the
-            same principal share keys and can receive each other's responses. It may be empty only
-            with `key`, so a public endpoint returns `ANONYMOUS`.
+            same principal share keys and can receive each other's responses. It must not be empty,
+            so a public endpoint or a webhook returns `ANONYMOUS`.
         applies_to: Selects the paths to deduplicate. It gets the path as the application's routes
             see it, without the root path. Default: all.
         key: Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID.
+            With the principal `ANONYMOUS`, a 4xx status other than 402 is then a failure like a 5xx,
+            so respond with 200 to an event that you ignore.
         fingerprint: Returns the data that a retry must repeat, instead of the request's content.
         required: The methods that require a key.
         deciding: Headers of your own that a retry must repeat.
-        rerunnable: A retry may run the handler again after an exception, a crash, or a status of 408,
-            425, 429 or 5xx.
+        rerunnable: A retry may run the handler again after an exception, a crash, a status of 408,
+            425, 429 or 5xx, or a webhook's 4xx.
         lease: How long a crashed instance blocks the retries of its requests.
         wait: How long a retry waits for a running attempt before it gets 409. 0 turns waiting off.
         grace: How long a handler may continue to stream after its caller has disconnected. It is
@@ -197,8 +199,8 @@ class IdempotencyMiddleware:
             raise TypeError(f"principal must return a str, not {type(principal).__name__}; {remedy}")
         if principal == ANONYMOUS:
             return ""
-        if not principal and not self._key:  # A custom key, such as a webhook's ID, needs no caller.
-            remedy += ", or return kvonce.asgi.ANONYMOUS if the endpoint is public"
+        if not principal:
+            remedy += ", or return kvonce.asgi.ANONYMOUS for a public endpoint or a webhook"
             raise ValueError(f"principal returned an empty string; {remedy}")
         placeholder, only = placeholder_in(principal)
         if only:
@@ -208,14 +210,15 @@ class IdempotencyMiddleware:
             self._warn_once(text, placeholder)
         return principal
 
-    async def _message_key(self, run: Run, request: Request, key: str) -> PrivateKey:
-        principal = await self._identify_caller(run)
+    def _message_key(self, request: Request, principal: str, key: str) -> PrivateKey:
         build = custom_message_key if self._key else request.message_key
         # The principal may be a credential, such as an API key.
         return PrivateKey(build(principal, key), build(principal and "***", key))
 
     async def _serve_once(self, run: Run, request: Request, key: str) -> Response | None:
-        name = await self._message_key(run, request, key)
+        principal = await self._identify_caller(run)
+        run.is_webhook = self._key is not None and not principal
+        name = self._message_key(request, principal, key)
         if outer := run.outer_claim(self._service, name):
             await self._serve_nested(run, outer)
             return None
@@ -323,9 +326,6 @@ class IdempotencyMiddleware:
         return False
 
     def _check_response(self, run: Run) -> None:
-        if self._key and run.buffer.status >= 400:
-            text = "in %r, status %d is stored, so no redelivery runs the handler; if one should, call nothing_done"
-            self._warn_once(text, run.buffer.status)
         if run.started.is_set() and run.buffer.has_declared_length() is None and hides_failed_streams(self._app):
             self._warn_once(
                 'in %r, an inner @app.middleware("http") would end a failed stream normally, and that response '

@@ -67,6 +67,7 @@ class Run:
         self.body = b""
         self.task: asyncio.Task[None] | None = None
         self.nothing_done = False
+        self.is_webhook = False  # it has a custom key and an anonymous caller
         self.commits_after_response: Callable[[], bool] = lambda: False
         self.buffer = ResponseBuffer(limit)
         self.started = asyncio.Event()  # the application has sent a part of the body
@@ -131,7 +132,7 @@ class Run:
         status = self.buffer.status if self._has_response() and self.buffer.has_declared_length() is not False else 0
         if self.nothing_done or self._is_refusal(status):
             raise NotSent(self._describe(status))
-        if not 0 < status < 500 or status in _TRANSIENT_STATUSES:
+        if not status or self._is_failure(status):
             raise HandlerFailedError(self._describe(status))
         self._storable = True
         return self.buffer.response()
@@ -164,6 +165,14 @@ class Run:
             if (await self._server_receive())["type"] != "http.disconnect":
                 await self.responded.wait()
         self._disconnected.set()
+
+    def _is_failure(self, status: int) -> bool:
+        """Report whether the caller may retry after the status, and expect another result."""
+        if status >= 500 or status in _TRANSIENT_STATUSES:
+            return True
+        # A provider redelivers a webhook after any error status, such as the 404 of an event that has
+        # overtaken its order. A 402 stays final, because a retry could turn a declined payment into a charge.
+        return self.is_webhook and status >= 400 and status != 402
 
     def _has_response(self) -> bool:
         return self.buffer.complete and not self._awaits_commit

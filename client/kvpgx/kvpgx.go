@@ -1,6 +1,8 @@
 // Package kvpgx lets the SQL inbox, outbox and middleware use native pgx transactions.
 //
 // Open the inbox or outbox with [stdlib.OpenDBFromPool], so that it shares the application's pool.
+// Handlers leave one of its connections free. The inbox gets the pool's size from [Join], or else
+// from pool_max_conns in the connection string.
 package kvpgx
 
 import (

@@ -23,7 +23,8 @@ type Pool struct {
 }
 
 // Join is like sqlidempotent.Join for a pgxpool, with the same rules. db must be the result of
-// stdlib.OpenDBFromPool(pool) on which the inbox is open.
+// stdlib.OpenDBFromPool(pool) on which the inbox is open. Join also tells the inboxes on db the size
+// of pool, so that their handlers leave one of its connections free.
 //
 // In a handler, [pgx.Batch.BeginTx] is rejected, and the source of CopyFrom must not run joined
 // statements. A transaction's Conn and LargeObjects use the connection without taking turns, so they
@@ -31,6 +32,7 @@ type Pool struct {
 func Join(pool *pgxpool.Pool, db *sql.DB) *Pool {
 	db = sqldb.PoolOf(db)
 	sqldb.MarkJoined(db)
+	sqldb.SetDriverLimit(db, int(pool.Config().MaxConns))
 	return &Pool{pool: pool, db: db}
 }
 

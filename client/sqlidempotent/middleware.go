@@ -37,12 +37,13 @@ type Middleware struct {
 	Inbox *sqlinbox.Inbox
 	// Principal returns the authenticated caller, such as a tenant or user. It is required. Each
 	// principal has its own keys and responses. It is stored, so do not return a credential. For a
-	// public endpoint, return [Anonymous]. A placeholder such as "<nil>" results in 500, and so does
-	// an empty principal unless KeyFunc is set.
+	// public endpoint, return [Anonymous]. An empty principal, or a placeholder such as "<nil>",
+	// results in 500.
 	Principal func(*http.Request) string
 	// KeyFunc, if set, returns the key to use instead of the Idempotency-Key header, such as a
 	// webhook's delivery ID. It must not modify body. An error results in 400, and an empty key counts
-	// as missing. Verify a webhook's signature in an outer handler.
+	// as missing. Verify a webhook's signature in an outer handler, and return [Anonymous] from
+	// Principal.
 	//
 	// Such a key is not scoped to the path, so open an inbox with its own consumer name for each
 	// provider. If a response is too large to store, the request still commits, and duplicates get
@@ -70,9 +71,9 @@ type Middleware struct {
 	// database, except with lib/pq and in MySQL's commit or rollback, which wait for the driver.
 	Wait time.Duration
 	// MaxRunning limits the requests that have a transaction at once. Others wait as for a full pool.
-	// If a handler still uses the pool directly, set it below the pool's size, or all handlers can end
-	// up waiting for a second connection. Mountings with the same pool and value share the limit. The
-	// default, 0, lets requests take all connections.
+	// By default, handlers can take all connections of a limited pool but one. Set it to leave more,
+	// if the application holds connections of that pool for long. Mountings with the same pool and
+	// value share the limit.
 	MaxRunning int
 	// MaxRequest is the maximum body size (default 8 MiB). Larger requests get 413.
 	MaxRequest int64

@@ -78,7 +78,7 @@ func (r *run) applyAs(patience context.Context, m consume.Message, legacyKey str
 type enterFunc func(ctx, handling context.Context) (context.Context, *sqljoin.Scope)
 
 // handle returns at the deadline even if the handler does not, which frees its locks and connection.
-// Handlers that wait for a second connection of a full pool would otherwise block each other forever.
+// A handler that waits for a second connection, or for its own locks, could otherwise hang forever.
 func (r *run) handle(ctx context.Context, enter enterFunc, m consume.Message) ([]byte, error) {
 	if err := r.request.HTTP.Context().Err(); err != nil { // It could overwrite the caller's next request.
 		return nil, fmt.Errorf("the request was abandoned before its handler started: %w", err)
@@ -119,8 +119,8 @@ func (r *run) awaitHandler(ctx context.Context) ([]byte, error) {
 	case context.DeadlineExceeded:
 		r.timedOut = true
 		return nil, r.rollBack(timedOut, "the handler exceeded its deadline (Timeout is %v); a statement "+
-			"outside its transaction can wait for that transaction's locks, or for a connection unless MaxRunning "+
-			"is below the pool's size", r.Timeout)
+			"outside its transaction can wait for that transaction's locks, or for a connection if the "+
+			"application holds the pool's last one; MaxRunning leaves more of them free", r.Timeout)
 	}
 	return r.resultToStore()
 }

@@ -169,6 +169,9 @@ func Open(ctx context.Context, db *sql.DB, dialect Dialect, consumer string, opt
 	if err := x.checkSchema(ctx); err != nil {
 		return nil, err
 	}
+	if err := x.db.FindDriverLimit(ctx); err != nil {
+		return nil, err
+	}
 	x.db.RecordIdentity(ctx)
 	x.requests = x.newRequestStore()
 	return x, nil

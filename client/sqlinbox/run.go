@@ -9,6 +9,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/label"
+	"github.com/kvonce/kvonce/client/internal/sqldb"
 )
 
 // defaultConcurrency lets several workers share the 100 connections of a default PostgreSQL server.
@@ -19,9 +20,11 @@ const defaultConcurrency = 16
 // retries, dead letters and shutdown are as for [consume.Run]. Run also deletes expired
 // rows.
 //
-// Each running handler holds one connection. The default concurrency is 16, or the pool's limit if
-// that is lower, and 1 for SQLite. Let db keep that many idle connections, unless it takes them from
-// another pool, as pgx's stdlib.OpenDBFromPool does.
+// Each running handler holds one connection. Together, the handlers of all inboxes on a limited pool
+// leave one connection free for statements on the pool itself, unless the limit is 1. The default
+// concurrency is 16, or what the pool's limit allows if that is less, and 1 for SQLite. Let db keep
+// that many idle connections, unless it takes them from another pool, as pgx's stdlib.OpenDBFromPool
+// does.
 //
 // Run waits while the database is unavailable. It stops with an error, and leaves the messages in
 // their queue, if one of the inbox's tables or permissions is missing.
@@ -67,7 +70,7 @@ func (x *Inbox) connectionLimit() int {
 		return 1
 	}
 	if limit := x.db.Pool.Stats().MaxOpenConnections; limit > 0 {
-		return min(defaultConcurrency, limit)
+		return min(defaultConcurrency, sqldb.MaxHandlers(limit))
 	}
 	return defaultConcurrency
 }

@@ -25,9 +25,8 @@ func serveSQL(ctx context.Context, pool *sql.DB, newRouter func(*sql.DB) http.Ha
 		return nil, err
 	}
 	keys := sqlidempotent.Middleware{Inbox: inbox, Principal: userOf,
-		MaxRunning: 15,         // below the pool's 20 connections
-		Required:   []string{}, // existing callers send no key
-		Skip:       func(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/auth/") },
+		Required: []string{}, // existing callers send no key
+		Skip:     func(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/auth/") },
 	}
 	router := newRouter(sqlidempotent.Join(pool)) // was newRouter(pool)
 	return keys.Wrap(router), nil

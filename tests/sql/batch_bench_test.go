@@ -62,11 +62,12 @@ func compareRates(b *testing.B, name string, rate func(int) float64) {
 	})
 }
 
-func (w *workload) rateOf(l timedLoad) float64 {
+func (w *workload) rateOf(l timedLoad, flags ...string) float64 {
 	const total = "SELECT SUM(balance) FROM accounts"
 	before := w.number(total)
-	output, err := exec.CommandContext(w.t.Context(), l.program, "-dsn", w.server.PostgresDSN()+" search_path="+w.Name, "-mode", l.mode,
-		"-concurrency", fmt.Sprint(l.concurrency), "-messages", fmt.Sprint(l.messages), "-fail", fmt.Sprint(l.failEvery)).CombinedOutput()
+	flags = append(flags, "-dsn", w.server.PostgresDSN()+" search_path="+w.Name, "-mode", l.mode,
+		"-concurrency", fmt.Sprint(l.concurrency), "-messages", fmt.Sprint(l.messages), "-fail", fmt.Sprint(l.failEvery))
+	output, err := exec.CommandContext(w.t.Context(), l.program, flags...).CombinedOutput()
 	require.NoError(w.t, err, "%s", output)
 	require.EqualValues(w.t, l.messages, w.number(total)-before)
 	rate, err := strconv.ParseFloat(strings.TrimSpace(string(output)), 64)

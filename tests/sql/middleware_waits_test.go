@@ -29,9 +29,9 @@ func TestCitusMiddleware(t *testing.T) {
 	testDuplicatesHoldNoConnection(t, b.bank)
 }
 
-// Each instance has one connection to spare, and gets 30 duplicates of three running requests.
+// Each instance has room for one more handler, and gets 30 duplicates of three running requests.
 func testDuplicatesHoldNoConnection(t *testing.T, b *bank) {
-	local, remote := middlewareOn(b.openOn(b.poolOf(4))), middlewareOn(b.openOn(b.poolOf(1)))
+	local, remote := middlewareOn(b.openOn(b.poolOf(5))), middlewareOn(b.openOn(b.poolOf(1)))
 	paused, want := newPausedHandler(t), map[<-chan reply]reply{}
 	for _, m := range payments(3) {
 		want[b.serve(local.Wrap(paused)).start(m)] = created

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 // The dialects.
@@ -24,19 +25,21 @@ const (
 
 // DB is a database of a known dialect.
 type DB struct {
-	Pool       *sql.DB
-	Dialect    string
-	Op         string // names the caller in errors
-	stalls     *stalls
-	warned     *sync.Map
-	identities *identities
+	Pool         *sql.DB
+	Dialect      string
+	Op           string // names the caller in errors
+	stalls       *stalls
+	warned       *sync.Map
+	identities   *identities
+	slots        *handlerSlots
+	throttledLog *logthrottle.Logger
 }
 
 // New returns the database of one inbox or outbox.
 func New(pool *sql.DB, dialect, op string, logger *slog.Logger) DB {
 	pool = PoolOf(pool)
 	return DB{Pool: pool, Dialect: dialect, Op: op, stalls: &stalls{pool: pool, logger: logger}, warned: new(sync.Map),
-		identities: new(identities)}
+		identities: new(identities), slots: slotsOf(pool), throttledLog: &logthrottle.Logger{Unthrottled: logger}}
 }
 
 // Warn logs a formatted warning.
@@ -52,7 +55,8 @@ func (d DB) WarnOnce(warning string) {
 // TxOptions describes a transaction.
 type TxOptions struct {
 	Isolation sql.IsolationLevel
-	// HasHandler reports that the application's code runs in the transaction.
+	// HasHandler reports that the application's code runs in the transaction. Such transactions leave
+	// one connection of a limited pool free.
 	HasHandler bool
 	// CommitsAfter, if set, reports whether the transaction is committed despite an error.
 	CommitsAfter func(error) bool
@@ -65,6 +69,13 @@ var Housekeeping = TxOptions{Isolation: sql.LevelReadCommitted}
 // Transact commits if f returns nil, and rolls back otherwise. It holds one connection. The error is
 // transient if that connection broke, whatever f made of it.
 func (d DB) Transact(ctx context.Context, options TxOptions, f func(*sql.Conn, *sql.Tx) error) error {
+	if options.HasHandler {
+		release, err := d.takeSlot(ctx)
+		if err != nil {
+			return d.Wrap(err)
+		}
+		defer release()
+	}
 	conn, tx, cancel, err := d.beginOnLiveConn(ctx, options.Isolation)
 	if err != nil {
 		return d.Wrap(err)

@@ -19,8 +19,8 @@ import (
 // so here, before it takes a connection from the pool. There are two reasons for a limit:
 //
 //   - SQLite has one writer. Other requests would occupy connections while they poll for its lock.
-//   - A handler may need a second connection. If every connection belonged to a transaction, all
-//     handlers would wait for each other. The application prevents that with the option MaxRunning.
+//   - A handler may need a second connection. Package sqldb leaves one free, but the application
+//     may hold that one itself. It then leaves more with the option MaxRunning.
 
 // admit waits until a request may take a connection. The request keeps its place until ctx is done,
 // so the caller must cancel ctx after the transaction. A maxRunning of 0 means no limit.

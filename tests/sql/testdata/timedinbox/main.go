@@ -29,6 +29,7 @@ var (
 	concurrency = flag.Int("concurrency", 16, "messages in flight")
 	count       = flag.Int("messages", 1000, "distinct messages; every tenth delivery is a duplicate")
 	failEvery   = flag.Int("fail", 0, "if positive, one in this many messages fails twice")
+	poolLimit   = flag.Int("pool", 0, "if positive, the pool's limit")
 
 	modes    = map[string]func(context.Context, *sql.DB, *source) error{"run": run, "batch": runBatch, "hand": runByHand}
 	failures sync.Map
@@ -41,6 +42,7 @@ func main() {
 		log.Fatal(err)
 	}
 	db.SetMaxIdleConns(*concurrency + 1)
+	db.SetMaxOpenConns(*poolLimit)
 	ctx, cancel := context.WithCancel(context.Background())
 	s := newSource(cancel)
 	start := time.Now()

@@ -50,6 +50,7 @@ func TestOrdinaryKeysAreUnchanged(t *testing.T) {
 		"/in/March report (2).csv", `C:\temp\new`, `\\server\share`, `CORP\alice`, "o'neil+1@example.com", "<1@example.com>",
 		"https://example.com/?a=1&b=%20#c", "+4915112345678", "+/8Ag==", "{user1}:7", "[::1]:80", "#1001", "ERR-17", "paid",
 		"2026-03-01 14:30:00+00", "订单-é-😀", strings.Repeat("k", inboxlimits.MessageKeyBytes),
+		"20270110065915.123456789E23", "<20270110065915.123456789E23@mail.example.com>",
 	} {
 		for o, first := range map[Options]string{plain: "\n", raw: "\n", byID: "id\n"} {
 			keys, err := read(first+key, o)

@@ -27,7 +27,7 @@ var artifacts = []struct {
 		"looks like the frame or footer of a query result; export with psql -XAtq or mysql -NBr"},
 	{lazyPattern(`^(\\N|NULL|null|\(nil\)|\(null\)|#N/A|#NAME\?|#[A-Z/0]+!|#{3,})$`),
 		"stands for a missing value; export only the rows that have a key"},
-	{lazyPattern(`^-?\d+(([.,]\d+)?[eE]\+\d+|[.,]\d+E-?\d\d|\.00?)$`),
+	{lazyPattern(`^-?(\d+([.,]\d+)?[eE]\+\d+|\d[.,]\d+E-?\d\d|\d+\.00?)$`),
 		"looks like a number that a spreadsheet reformatted; export the keys from their source as text"},
 	{lazyPattern(`^(="|'\d+$|'.*'$)`),
 		"looks like a formula or literal around a key; export the plain values"},

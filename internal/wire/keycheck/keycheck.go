@@ -20,8 +20,9 @@ func Unset(key string) bool { return slices.Contains(unset, key) }
 const formattedNil = "(<nil>)"
 
 // roundedNumber matches a floating-point number of 10^16 or more, as the supported languages print it.
-// It is too large to hold every integer.
-var roundedNumber = regexp.MustCompile(`\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b`)
+// It is too large to hold every integer. It has one digit before its point, unlike the timestamp that
+// starts a message ID of Postfix.
+var roundedNumber = regexp.MustCompile(`(^|\D)\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b`)
 
 // Problem returns why a message's key or entity cannot identify it, or "" if both can. The SDKs apply
 // the same rules.

@@ -44,7 +44,10 @@ def test_a_key_that_other_messages_would_share_needs_a_dead_letter(key):
     assert (caught.value.needs_dead_letter, nodes.calls()) == (True, [])
 
 
-@pytest.mark.parametrize("key", ["user/None", "none", "1234567890123456789", "7.12345E67-9ABC"])
+POSTFIX_ID = "<20270110065915.123456789E23@mail.example.com>"
+
+
+@pytest.mark.parametrize("key", ["user/None", "none", "1234567890123456789", "7.12345E67-9ABC", POSTFIX_ID])
 def test_a_key_that_resembles_a_placeholder_is_accepted(key):
     with Nodes().client() as client:
         assert client.once("c", key, lambda _: 1) == 1

@@ -129,6 +129,7 @@ test("only a key that comes from a large number is rejected", async () => {
     [false, "{}", { id: "1152921504606847000", nanoseconds: 2 ** 61 }],
     [false, '{"next": "1152921504606846977"}', { id: "1152921504606846976" }],
     [false, "{}", { id: Number.MAX_SAFE_INTEGER }],
+    [false, "{}", { id: "<20270110065915.123456789E23@mail.example.com>" }], // Postfix's message ID
   ]) {
     const consumer = withKey((m) => `order/${m.json().id ?? headers.id}`);
     assert.equal(await isRejected(consumer, { body, properties: { headers } }, /rounded/), expected, body);

@@ -10,8 +10,9 @@ UNSET = ("undefined", "null", "NaN", "None", "nil", "<nil>")
 _PUNCTUATION = r"[ -/:-@\[-`{-~]*"
 _WORDS = "undefined|null|NaN|None|nil|object Object"
 _ONLY_PLACEHOLDERS = re.compile(f"{_PUNCTUATION}(?:(?:{_WORDS}){_PUNCTUATION})+".encode())  # as in "None:None"
-# A floating-point number of 10^16 or more is too large to hold every integer.
-_ROUNDED_NUMBER = re.compile(rb"\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b")
+# A floating-point number of 10^16 or more is too large to hold every integer. It has one digit
+# before its point, unlike the timestamp that starts a message ID of Postfix.
+_ROUNDED_NUMBER = re.compile(rb"(?<!\d)\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b")
 
 
 def require_identifying(kind: str, name: bytes) -> None:

@@ -10,8 +10,11 @@ export const UNSET = ["undefined", "null", "NaN", "None", "nil", "<nil>"];
 /** Such words with only punctuation around them, as in "undefined:undefined". */
 const ONLY_PLACEHOLDERS = /^[ -/:-@[-`{-~]*(?:(?:undefined|null|NaN|None|nil|object Object)[ -/:-@[-`{-~]*)+$/;
 
-/** A floating-point number of 10^16 or more is too large to hold every integer. */
-const ROUNDED_NUMBER = /\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b/;
+/**
+ * A floating-point number of 10^16 or more is too large to hold every integer. It has one digit
+ * before its point, unlike the timestamp that starts a message ID of Postfix.
+ */
+const ROUNDED_NUMBER = /(?<!\d)\d\.\d{8,17}(e\+|E)(1[6-9]|[2-9]\d)\b/;
 
 /** An ID in quotes is never rounded. */
 const LONG_JSON_NUMBER = /(?:^|[:,[])\s*-?(\d{16,})\s*(?=$|[,\]}])/g;

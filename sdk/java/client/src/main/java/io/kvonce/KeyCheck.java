@@ -9,8 +9,12 @@ final class KeyCheck {
     /** What programming languages print for a variable without a value, with only punctuation around it. */
     private static final Pattern ONLY_PLACEHOLDERS =
             Pattern.compile("[\\p{Punct} ]*+(?:(?:undefined|null|NaN|None|nil|object Object)[\\p{Punct} ]*+)++");
-    /** A floating-point number of 10^16 or more is too large to hold every integer. */
-    private static final Pattern ROUNDED_NUMBER = Pattern.compile("\\d\\.\\d{8,17}(e\\+|E)(1[6-9]|[2-9]\\d)\\b");
+    /**
+     * A floating-point number of 10^16 or more is too large to hold every integer. It has one digit
+     * before its point, unlike the timestamp that starts a message ID of Postfix.
+     */
+    private static final Pattern ROUNDED_NUMBER =
+            Pattern.compile("(?<!\\d)\\d\\.\\d{8,17}(e\\+|E)(1[6-9]|[2-9]\\d)\\b");
 
     private KeyCheck() { }
 

@@ -80,6 +80,9 @@ type MessageRecord struct {
 	// expired.
 	Result     []byte
 	ResultGone bool
+	// CompareFailed reports that the message was completed although a comparison failed; see
+	// [RecordFailed]. Unlike the result, it lasts as long as the record.
+	CompareFailed bool
 	// LostGrants counts the grants that expired without a release and were taken over. Crashes
 	// counts those during which the worker ran no other message.
 	LostGrants, Crashes uint64
@@ -124,6 +127,7 @@ func messageRecordOf(m *kvoncev1.MessageRecord, now uint64) MessageRecord {
 		Fingerprint: m.GetFingerprint(), Entity: string(m.GetEntity()), Sequence: m.GetSequence(),
 		CorrelationID: m.GetCorrelationId(), Result: m.GetResult(), ResultGone: m.GetResultGone(),
 		LostGrants: m.GetLostGrants(), Crashes: m.GetCrashes(), Version: m.GetVersion(),
+		CompareFailed: m.GetCompareFailed(),
 	}
 	if m.GetStopped() {
 		r.Stopped, r.StopReason, r.StopAge = true, m.GetStopReason(), between(m.GetStoppedMs(), now)

@@ -13,7 +13,7 @@ type Receipt struct {
 	Duplicate bool
 	// Result is the handler's result, or the value given to client.RecordResult.
 	Result []byte
-	// ResultGone reports that Result and the results in Txn have expired.
+	// ResultGone reports that Result and the results in Txn have expired. Txn.Succeeded remains.
 	ResultGone bool
 	// Txn is the original transaction's result. All fields of its Meta except Revision describe the
 	// current call.

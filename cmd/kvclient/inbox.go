@@ -175,7 +175,7 @@ func messageStates() (names []string) {
 const (
 	messageHeading = "KEY STATE AGE ATTEMPTS CORRELATION-ID DOWNSTREAM-KEY"
 	messageDetails = " KNOWN LEASE FENCE FINGERPRINT ENTITY SEQUENCE RESULT FAILURES MAYBE-SENT LAST-ERROR" +
-		" SINCE CREATED-AT LOST-GRANTS CRASHES STOPPED STOPPED-AT STOP-REASON VERSION"
+		" SINCE CREATED-AT LOST-GRANTS CRASHES STOPPED STOPPED-AT STOP-REASON VERSION COMPARE-FAILED"
 	messageTable = " SINCE FAILURES LOST-GRANTS CRASHES STOPPED LAST-ERROR"
 )
 
@@ -190,6 +190,7 @@ func messageRow(m *client.MessageRecord) []string {
 		number(m.Failures), strconv.FormatBool(m.MaybeSent), optionalText(m.LastError),
 		formatTime(m.Since), formatTime(m.CreatedAt), number(m.LostGrants), number(m.Crashes),
 		strconv.FormatBool(m.Stopped), formatTime(m.StoppedAt), optionalText(m.StopReason), optionalText(m.Version),
+		strconv.FormatBool(m.CompareFailed),
 	}
 }
 
@@ -202,6 +203,9 @@ func messageFields(m *client.MessageRecord) fields {
 	}
 	if m.Stopped {
 		f["stopped"], f["stop_reason"] = true, m.StopReason
+	}
+	if m.CompareFailed {
+		f["compare_failed"] = true
 	}
 	if m.LostGrants > 0 {
 		f["lost_grants"], f["crashes"] = m.LostGrants, m.Crashes

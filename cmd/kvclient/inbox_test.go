@@ -223,3 +223,12 @@ func TestUndeclaredConsumerKeepsItsRetention(t *testing.T) {
 	require.Equal(t, client.Spans{Retention: retention, ResultRetention: time.Hour}, s.applyTo(current))
 	require.Equal(t, client.Spans{ResultRetention: time.Hour}, s.applyTo(client.ConsumerSettings{}), "a new consumer gets the default")
 }
+
+func TestMessageShowsAFailedComparison(t *testing.T) {
+	m := client.MessageRecord{Key: "debit-1", State: client.MessageCompleted, ResultGone: true, CompareFailed: true}
+	plain, _, json := renderFormats(t, func(a *app) error {
+		return a.printRecord(messageHeading+messageDetails, messageRow(&m), messageFields(&m))
+	})
+	require.Regexp(t, `compare-failed +true\n`, plain)
+	require.Contains(t, json, `"compare_failed":true`)
+}

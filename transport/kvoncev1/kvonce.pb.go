@@ -8755,6 +8755,9 @@ type MessageRecord struct {
 	SinceUnixMs   uint64 `protobuf:"varint,25,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
 	CreatedUnixMs uint64 `protobuf:"varint,26,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
 	StoppedUnixMs uint64 `protobuf:"varint,27,opt,name=stopped_unix_ms,json=stoppedUnixMs,proto3" json:"stopped_unix_ms,omitempty"`
+	// The message was completed although a comparison failed; see Process.record_failed. This outlasts
+	// the result.
+	CompareFailed bool `protobuf:"varint,28,opt,name=compare_failed,json=compareFailed,proto3" json:"compare_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8976,6 +8979,13 @@ func (x *MessageRecord) GetStoppedUnixMs() uint64 {
 		return x.StoppedUnixMs
 	}
 	return 0
+}
+
+func (x *MessageRecord) GetCompareFailed() bool {
+	if x != nil {
+		return x.CompareFailed
+	}
+	return false
 }
 
 // DeadLetter is a message that was not processed and is retained for an operator.
@@ -13416,7 +13426,7 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\x04next\x18\v \x01(\v2\x16.kvonce.v1.InboxCursorR\x04next\x12#\n" +
 	"\rfeature_level\x18\f \x01(\rR\ffeatureLevel\x12-\n" +
 	"\x06export\x18\r \x01(\v2\x15.kvonce.v1.ExportPageR\x06export\x129\n" +
-	"\fimport_check\x18\x0e \x01(\v2\x16.kvonce.v1.ImportCheckR\vimportCheck\"\xe0\a\n" +
+	"\fimport_check\x18\x0e \x01(\v2\x16.kvonce.v1.ImportCheckR\vimportCheck\"\x87\b\n" +
 	"\rMessageRecord\x12\x1f\n" +
 	"\vmessage_key\x18\x01 \x01(\fR\n" +
 	"messageKey\x124\n" +
@@ -13453,7 +13463,8 @@ const file_kvonce_v1_kvonce_proto_rawDesc = "" +
 	"\aversion\x18\x18 \x01(\tR\aversion\x12\"\n" +
 	"\rsince_unix_ms\x18\x19 \x01(\x04R\vsinceUnixMs\x12&\n" +
 	"\x0fcreated_unix_ms\x18\x1a \x01(\x04R\rcreatedUnixMs\x12&\n" +
-	"\x0fstopped_unix_ms\x18\x1b \x01(\x04R\rstoppedUnixMs\"p\n" +
+	"\x0fstopped_unix_ms\x18\x1b \x01(\x04R\rstoppedUnixMs\x12%\n" +
+	"\x0ecompare_failed\x18\x1c \x01(\bR\rcompareFailed\"p\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vIN_PROGRESS\x10\x01\x12\r\n" +

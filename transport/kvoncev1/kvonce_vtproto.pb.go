@@ -7430,6 +7430,18 @@ func (m *MessageRecord) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.CompareFailed {
+		i--
+		if m.CompareFailed {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xe0
+	}
 	if m.StoppedUnixMs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.StoppedUnixMs))
 		i--
@@ -14271,6 +14283,9 @@ func (m *MessageRecord) SizeVT() (n int) {
 	}
 	if m.StoppedUnixMs != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.StoppedUnixMs))
+	}
+	if m.CompareFailed {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -32572,6 +32587,26 @@ func (m *MessageRecord) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 28:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CompareFailed", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.CompareFailed = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -140,6 +140,7 @@ interface Message {
   /** A string if it is too large for a number. */
   sequence: number | string;
   result_gone: boolean;
+  compare_failed?: boolean;
 }
 
 interface DeadLetter {

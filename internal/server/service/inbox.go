@@ -223,7 +223,8 @@ func messageTo(r *inbox.Record) *kvoncev1.MessageRecord {
 		Fence: r.Fence, Attempts: r.Attempts, SinceMs: r.Since, CreatedMs: r.Created, LeaseUntilMs: r.Lease, External: r.External,
 		Entity: []byte(r.Entity), Sequence: r.Sequence, CorrelationId: r.Correlation, Result: r.Result, ResultGone: r.ResultGone,
 		Failures: r.Failures, LastError: r.LastError, MaybeSent: r.EffectUnknown(),
-		LostGrants: r.LostGrants, Crashes: r.Crashes, Version: inbox.MessageVersion(r, nil)}
+		LostGrants: r.LostGrants, Crashes: r.Crashes, Version: inbox.MessageVersion(r, nil),
+		CompareFailed: r.State == inbox.Completed && !r.Succeeded}
 	if r.External {
 		out.DownstreamKey = r.Key.Downstream()
 	}

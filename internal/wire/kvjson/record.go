@@ -113,6 +113,9 @@ func Message(m *kvoncev1.MessageRecord, now uint64) Object {
 	if m.GetStopped() {
 		o["stopped"], o["stop_reason"] = true, m.GetStopReason()
 	}
+	if m.GetCompareFailed() {
+		o["compare_failed"] = true
+	}
 	addCrashes(o, m.GetLostGrants(), m.GetCrashes())
 	addVersion(o, m.GetVersion())
 	o.unixMs("since", m.GetSinceUnixMs())

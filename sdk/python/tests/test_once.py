@@ -202,3 +202,10 @@ def test_a_result_that_contains_unstarted_work_is_not_acknowledged(kind, fn):
     with pytest.raises(TypeError, match="instead of finishing its work"):
         nodes.client(kind).once("c", "k", fn)
     assert nodes.calls() == ["begin", "abandon"]
+
+
+@pytest.mark.parametrize("succeeded", [True, False])
+def test_a_receipt_keeps_the_comparisons_result_after_its_own_has_expired(succeeded):
+    expired = ok(status="duplicate_result_gone", result="", txn={"succeeded": succeeded, "ops": [], "revision": 9})
+    receipt = Nodes(process=[expired]).client().process("c", "k")
+    assert (receipt.txn.succeeded, receipt.txn.results) == (succeeded, ())

@@ -607,3 +607,11 @@ timedTest("a function that holds its lease for long is logged once", async () =>
     'the function for message "k" is still running after 300 s',
   ]);
 });
+
+timedTest("a receipt keeps the comparisons' result after its own has expired", async () => {
+  for (const succeeded of [true, false]) {
+    const { client } = fakeClient(json({ status: "duplicate_result_gone", txn: { succeeded, ops: [], revision: 9 } }));
+    const { txn } = await client.process("c", "k", TXN);
+    assert.deepEqual([txn?.succeeded, txn?.results], [succeeded, []]);
+  }
+});

@@ -186,6 +186,13 @@ describe("console", () => {
     assert.equal(await page.getByRole("button", { name: "Retry" }).count(), 0);
   });
 
+  test("a message that was completed with a failed comparison shows that", async (t) => {
+    const txn = { compare: [{ key: "absent", exists: true }] };
+    await cluster.call("POST", "inbox/process/debits/declined", { txn, record_failed: true });
+    const page = await open(t, "operator", "message?consumer=debits&key=declined");
+    await sees(page, /State\s+completed/, /Comparison\s+failed/);
+  });
+
   test("an operator retries one dead letter and discards another", async (t) => {
     await cluster.makeDeadLetter("emails/a", "no such mailbox", '{"to":"a@example.com"}');
     await cluster.makeDeadLetter("emails/b", "template is missing", "{}");

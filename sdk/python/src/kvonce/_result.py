@@ -32,7 +32,8 @@ class Receipt(Generic[T]):
     Attributes:
         result: The function's result.
         replayed: Whether the message was already complete, so that this call changed nothing.
-        txn: The result of the message's transaction, unless it has expired.
+        txn: The result of the message's transaction. After it has expired, only `succeeded` remains:
+            `results` is empty, and `revision` is the cluster's current one.
     """
 
     result: T
@@ -145,9 +146,7 @@ def _warn_of_pickle() -> None:
 
 
 def txn_of(response: Json) -> TxnResult | None:
-    if response["status"] == "duplicate_result_gone" or "txn" not in response:
-        return None
-    return read_txn(response["txn"])
+    return read_txn(response["txn"]) if "txn" in response else None
 
 
 def no_result(why: str, code: str) -> ResultUnavailableError:

@@ -191,15 +191,19 @@ function readDecision(json: JsonObject, sentAt: number): Decision {
       return decodeGrant(json, sentAt);
     case "processed":
     case "duplicate": {
-      const txn = json.txn === undefined ? undefined : decodeTxnResult(undefined, asObject(json.txn));
+      const txn = readTxn(json);
       const result = readBytes(json, "result");
       return { status: "completed", result, duplicate: status === "duplicate", resolved: json.resolved === true, txn };
     }
     case "duplicate_result_gone":
-      return { status: "completed", result: undefined, duplicate: true, txn: undefined };
+      return { status: "completed", result: undefined, duplicate: true, txn: readTxn(json) };
     default:
       return { status: "other", name: status };
   }
+}
+
+function readTxn(json: JsonObject): TxnResult | undefined {
+  return json.txn === undefined ? undefined : decodeTxnResult(undefined, asObject(json.txn));
 }
 
 function decodeGrant(json: JsonObject, sentAt: number): Grant {

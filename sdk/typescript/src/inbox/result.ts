@@ -14,7 +14,10 @@ export interface Receipt<T> {
   result: T;
   /** Whether the message was already complete, so that this call changed nothing. */
   replayed: boolean;
-  /** The result of the message's transaction, unless it has expired. */
+  /**
+   * The result of the message's transaction. After it has expired, only `succeeded` remains:
+   * `results` is empty, and `revision` is the cluster's current one.
+   */
   txn: TxnResult | undefined;
 }
 

@@ -111,6 +111,7 @@ function facts(record) {
     ["Last error", record.last_error && block(fromText(record.last_error))],
     ["Lease ends", record.state === "in_progress" && (record.lease_ms ? `in ${duration(record.lease_ms)}` : "expired")],
     ["May have been sent", record.maybe_sent && "yes"],
+    ["Comparison", record.compare_failed && "failed, so only the transaction's else branch ran"],
     ["Result", record.state === "completed" && (record.result_gone ? "(expired)" : block(bytesOf(record, "result")))],
     ["Entity", entity && h("span", {}, name(entity), `, sequence ${record.sequence}`)],
     ["Correlation ID", visible(record.correlation_id)],

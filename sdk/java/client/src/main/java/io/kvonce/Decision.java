@@ -18,8 +18,7 @@ record Decision(String status, long fence, long attempts, long failures, long le
                     json.has("failures") ? json.number("failures") : 0, json.number("lease_ms"),
                     json.flag("maybe_sent"), Bytes.EMPTY, false, null);
         }
-        boolean hasTxn = json.has("txn") && !status.equals("duplicate_result_gone");
-        Txn.Result txn = hasTxn ? Txn.Result.read(json.object("txn")) : null;
+        Txn.Result txn = json.has("txn") ? Txn.Result.read(json.object("txn")) : null;
         return new Decision(status, 0, 0, 0, 0, false, json.bytes("result"), json.flag("resolved"), txn);
     }
 

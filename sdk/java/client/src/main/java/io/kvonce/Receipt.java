@@ -7,7 +7,9 @@ import org.jspecify.annotations.Nullable;
  *
  * @param status whether this call applied the message
  * @param result the stored result, which is the same for duplicates; null if there is none
- * @param txn the result of the message's transaction in a cluster; null if there is none
+ * @param txn the result of the message's transaction in a cluster; null if there is none. After it has
+ *     expired, only {@code succeeded} remains: {@code results} is empty, and {@code revision} is the
+ *     cluster's current one.
  */
 public record Receipt<T>(Status status, @Nullable T result, Txn.@Nullable Result txn) {
     /** Why the message needs no further delivery. */

@@ -28,3 +28,14 @@ func TestRowsHaveValidStatusesAndExitCodes(t *testing.T) {
 	require.Zero(t, Of("OF_A_LATER_VERSION"))
 	require.Zero(t, OfGRPC("DataLoss"))
 }
+
+// A caller that is told to correct such a request would change its key, and could pay twice.
+func TestReusedKeyIsListedAsPossiblyApplied(t *testing.T) {
+	for _, group := range Table {
+		for _, row := range group.Rows {
+			if row.Name == "IDEMPOTENCY_KEY_REUSED" || row.Name == "LABEL_USED" {
+				require.Contains(t, group.Advice, "may have taken effect", row.Name)
+			}
+		}
+	}
+}

@@ -26,6 +26,7 @@ var Table = []Group{
 			{"LEADERSHIP_LOST", "the leader changed while the request was in flight", 504, 0, "", "", ""},
 			{"UNANSWERED", "the request was sent, but no response arrived", 0, 0, "", "", ""},
 			{"LABEL_USED", "the label or kvclient journal belongs to a different command, which may have been applied; do not repeat the write, but call Recall in Go", 0, 0, "ErrLabelUsed", "", ""},
+			{"IDEMPOTENCY_KEY_REUSED", "the Idempotency-Key was used for a different request, which may have been applied; resend that request unchanged to get its response", 422, 0, "", "", "ConflictError"},
 			{"ANSWER_GONE", "the request has finished, but its response is no longer stored", 410, 0, "ErrAnswerGone", "", "ResultUnavailableError"},
 		}},
 	{"Rejected by the current state",
@@ -44,7 +45,7 @@ var Table = []Group{
 			{"CANCELLED", "the caller canceled the request before it ran", 409, 0, "ErrCancelled", "", "AbortError"},
 		}},
 	{"Invalid request",
-		"The request had no effect. The error message explains what to correct.", []Row{
+		"This attempt had no effect. The error message explains what to correct.", []Row{
 			{"INVALID_ARGUMENT", "a field or parameter is invalid", 400, 2, "ErrInvalid", "InvalidArgument", ""},
 			{"INVALID_COMMAND", "a field of the command is invalid", 400, 2, "ErrInvalid", "", ""},
 			{"INVALID_SETTING", "the value of a setting is out of range", 400, 2, "ErrInvalid", "", ""},
@@ -53,7 +54,6 @@ var Table = []Group{
 			{"SPAN_TOO_SHORT", "the downstream idempotency window is too short for the lease and clock skew", 400, 2, "ErrInvalid", "", ""},
 			{"UNKNOWN_COMMAND", "the command needs a higher feature level, so start or upgrade all members; or the node does not know an operation, field, parameter or value (HTTP 400), so check its spelling or upgrade the node", 501, 2, "ErrInvalid", "", ""},
 			{"IDEMPOTENCY_KEY_REQUIRED", "the Idempotency-Key header is missing", 400, 0, "", "", ""},
-			{"IDEMPOTENCY_KEY_REUSED", "the Idempotency-Key was used for a different request", 422, 0, "", "", "ConflictError"},
 			{"NO_SUCH_PATH", "no route matches the path", 404, 0, "", "", ""},
 			{"METHOD_NOT_ALLOWED", "the route does not support this method", 405, 0, "", "", ""},
 			{"CROSS_ORIGIN", "a browser sent a cross-origin write", 403, 0, "", "", ""},
@@ -63,14 +63,14 @@ var Table = []Group{
 			{"USAGE", "the command line is invalid", 0, 2, "", "", ""},
 		}},
 	{"Authentication and permissions",
-		"The request had no effect. See [Security](../operations/security.md) for how to grant permissions.", []Row{
+		"This attempt had no effect. See [Security](../operations/security.md) for how to grant permissions.", []Row{
 			{"UNAUTHENTICATED", "the token or certificate is missing, unknown or expired", 401, 8, "ErrUnauthenticated", "Unauthenticated", "AuthError"},
 			{"NOT_ALLOWED", "the user lacks the permission named in the message", 403, 8, "ErrNotAllowed", "PermissionDenied", "AuthError"},
 			{"NAME_UNKNOWN", "no role, user or token has this name", 0, 3, "ErrNotFound", "", ""},
 			{"NO_ADMINISTRATOR", "the change would leave the cluster without an administrator", 0, 4, "ErrRefused", "", ""},
 		}},
 	{"Limits and quotas",
-		"The request had no effect. Send less data, free up space, or raise the setting named in the message.", []Row{
+		"This attempt had no effect. Send less data, free up space, or raise the setting named in the message.", []Row{
 			{"KEY_TOO_LONG", "the key is too long", 413, 7, "ErrKeyTooLong", "", ""},
 			{"VALUE_TOO_LARGE", "the value is too large", 413, 7, "ErrValueTooLarge", "", ""},
 			{"TXN_TOO_LARGE", "the transaction has too many comparisons or operations", 413, 7, "ErrTxnTooLarge", "", ""},

@@ -83,7 +83,11 @@ class OutcomeUnknownError(KvonceError):
 
 
 class ConflictError(KvonceError):
-    """The message key or idempotency key was already used for different content."""
+    """The message key or idempotency key was already used for different content.
+
+    That earlier call may have been applied, so a new key could apply the operation twice. Repeat the
+    earlier call with its original arguments to get its result.
+    """
 
 
 class InProgressError(KvonceError):

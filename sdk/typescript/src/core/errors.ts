@@ -101,7 +101,11 @@ export class UncertainError extends KvonceError {
   override readonly name = "UncertainError";
 }
 
-/** The message key or idempotency key was already used for different content. */
+/**
+ * The message key or idempotency key was already used for different content. That earlier call may
+ * have been applied, so a new key could apply the operation twice. Repeat the earlier call with its
+ * original arguments to get its result.
+ */
 export class ConflictError extends KvonceError {
   override readonly name = "ConflictError";
 }
@@ -193,11 +197,11 @@ const classByCode = new Map<string, typeof KvonceError>([
   ["UNAVAILABLE", UnavailableError],
   ["TOO_MANY_WAITING", UnavailableError],
   ["WINDOW_FULL", UnavailableError],
+  ["IDEMPOTENCY_KEY_REUSED", ConflictError],
   ["ANSWER_GONE", ResultUnavailableError],
   ["LOCK_LOST", LockLostError],
   ["LOCK_HELD", LockHeldError],
   ["CANCELLED", AbortError],
-  ["IDEMPOTENCY_KEY_REUSED", ConflictError],
   ["UNAUTHENTICATED", AuthError],
   ["NOT_ALLOWED", AuthError],
   ["IN_PROGRESS", InProgressError],

@@ -12,10 +12,10 @@ from .._errors import Action, KvonceError, Outcome
 
 # Generated from internal/wire/codes/table.go by `go generate ./...`. Do not edit this list.
 _CLASSES: dict[str, type[KvonceError]] = {
+    "IDEMPOTENCY_KEY_REUSED": errors.ConflictError,
     "ANSWER_GONE": errors.ResultUnavailableError,
     "LOCK_LOST": errors.LockLostError,
     "LOCK_HELD": errors.LockHeldError,
-    "IDEMPOTENCY_KEY_REUSED": errors.ConflictError,
     "UNAUTHENTICATED": errors.AuthError,
     "NOT_ALLOWED": errors.AuthError,
     "IN_PROGRESS": errors.InProgressError,

@@ -6,7 +6,7 @@ public enum Outcome {
     APPLIED,
     /** The call had no effect, and never will. */
     NOT_APPLIED,
-    /** This request had no effect, but another copy of it may have one. Retry with the same key. */
+    /** This attempt had no effect, but another with its key may have. Correct the cause, and keep the key. */
     REFUSED,
     /** The call may have taken effect. Retry with the same key. */
     UNKNOWN

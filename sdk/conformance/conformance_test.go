@@ -105,6 +105,8 @@ var cases = []testCase{
 
 	{name: "process", run: testProcess},
 	{name: "process rejected", run: testProcessRejected},
+	{name: "expired failed comparison", run: testExpiredFailedComparison},
+	{name: "oversized argument", run: testOversizedArgument},
 	{name: "once transaction", run: testStagedTransaction},
 	{name: "once transaction without result", run: testTransactionWithoutResult},
 	{name: "once transaction rejected", run: testRejectedTransaction},

@@ -98,6 +98,7 @@ type message struct {
 	Fingerprint   string `json:"fingerprint"`
 	Result        string `json:"result"`
 	ResultGone    bool   `json:"result_gone"`
+	CompareFailed bool   `json:"compare_failed"`
 	LeaseMs       int64  `json:"lease_ms"`
 	KnownMs       int64  `json:"known_ms"`
 }

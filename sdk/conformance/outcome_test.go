@@ -120,3 +120,11 @@ func testCancelledWrite(e *env) {
 	write.cancel()
 	resolve(e, p, key, write.failsWith(failure{Kind: "cancelled"}))
 }
+
+// A node closes the connection without reading such a request, which a client would take for an outage.
+func testOversizedArgument(e *env) {
+	tooLarge := failure{Code: "REQUEST_TOO_LARGE"}
+	e.client.send("list", object{"prefix": strings.Repeat("k", 300<<10)}).failsWith(tooLarge)
+	e.client.send("put", object{"key": e.key("big"), "value": strings.Repeat("v", 7<<20)}).failsWith(tooLarge)
+	require.Equal(e, missing, e.value(e.key("big")))
+}

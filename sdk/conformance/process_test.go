@@ -68,6 +68,18 @@ func testProcessRejected(e *env) {
 	require.Equal(e, []string{missing, "yes"}, []string{e.counter(), e.value(e.key("failed"))})
 }
 
+func testExpiredFailedComparison(e *env) {
+	response := e.cluster.asRoot(e.T, http.MethodPut, "/v1/inbox/consumer/"+e.unique, `{"result_retention_ms": 1000}`)
+	require.Equal(e, http.StatusOK, response.status, "%s", response.body)
+	declined := rejectedTxns(e)["COMPARE_FAILED"].with(object{"record_failed": true})
+	e.process(e.client, declined).succeeds()
+	eventually(e.T, "the result expires", func() bool { return e.message().ResultGone })
+	require.True(e, e.message().CompareFailed)
+	txn := resultOf[struct{ Txn object }](e.process(e.client, declined)).Txn
+	require.Equal(e, false, txn["succeeded"])
+	require.Empty(e, txn["results"])
+}
+
 func testStagedTransaction(e *env) {
 	each(e, modes, func(e *env, m mode) {
 		c, p := e.proxied()

@@ -199,3 +199,12 @@ def test_an_unknown_outcome_has_the_code_of_its_cause(clock, reply, code):
     with pytest.raises(kvonce.OutcomeUnknownError) as caught:
         Nodes(AMBIGUOUS[reply]).client(timeout=1).increment("n")
     assert caught.value.code == code
+
+
+@pytest.mark.parametrize(("key", "outcome"), [(None, "not_applied"), ("pay-17", "refused")])
+def test_a_closed_client_does_not_rule_out_an_earlier_write_with_the_key(key, outcome):
+    client = Nodes().client()
+    client.close()
+    with pytest.raises(kvonce.KvonceError) as caught:
+        client.increment("n", idempotency_key=key)
+    assert (caught.value.code, caught.value.outcome, caught.value.idempotency_key) == ("CLIENT_CLOSED", outcome, key)

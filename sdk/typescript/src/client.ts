@@ -36,7 +36,8 @@ import type {
   PutOptions,
   WriteOptions,
 } from "./store/options.js";
-import { type Limits, type Reply, type Request, VALUE_TYPE } from "./store/request.js";
+import { proxyNote } from "./store/proxy.js";
+import { type Access, type Limits, type Reply, type Request, VALUE_TYPE } from "./store/request.js";
 import { Session, type SessionOptions } from "./store/session.js";
 import { tokenSource } from "./store/token.js";
 import { Transport } from "./store/transport.js";
@@ -50,7 +51,7 @@ import {
   type Txn,
   type TxnResult,
 } from "./store/txn.js";
-import { type Access, Watch } from "./store/watch.js";
+import { Watch } from "./store/watch.js";
 import type { ConsistentListing, WatchBatch } from "./store/watch-events.js";
 import {
   planWatch,
@@ -94,8 +95,9 @@ export class Client {
       origins,
       token: tokenSource(origins, options),
       fetch: (url, init) => (customFetch ?? fetch)(url, init),
+      proxyNote: customFetch ? "" : proxyNote(origins),
     };
-    this.#transport = new Transport(this.#access.origins, this.#access.token, this.#access.fetch);
+    this.#transport = new Transport(this.#access);
   }
 
   /**
@@ -330,7 +332,9 @@ export class Client {
   }
 
   #write<T>(request: Omit<Request<T>, "kind">, options: WriteOptions): Promise<T> {
-    const idempotencyKey = optional("idempotencyKey", options.idempotencyKey, checkIdempotencyKey) ?? randomUUID();
+    const callersKey = optional("idempotencyKey", options.idempotencyKey, checkIdempotencyKey);
+    this.#checkOpen(callersKey);
+    const idempotencyKey = callersKey ?? randomUUID();
     return this.#transport.send({ ...request, kind: "write", idempotencyKey }, this.#limits(options));
   }
 
@@ -341,8 +345,15 @@ export class Client {
     return () => this.#registered.delete(entry);
   }
 
+  /** Throws if the client is closed. An earlier call may have used the caller's key. */
+  #checkOpen(idempotencyKey?: string): void {
+    if (!this.#closed) return;
+    const outcome = idempotencyKey === undefined ? "not_applied" : "refused";
+    throw new KvonceError("the client is closed", { code: "CLIENT_CLOSED", outcome, idempotencyKey });
+  }
+
   #limits(options: CallOptions): Limits {
-    if (this.#closed) throw new KvonceError("the client is closed", { code: "CLIENT_CLOSED", outcome: "not_applied" });
+    this.#checkOpen();
     return this.#closingLimits(options);
   }
 

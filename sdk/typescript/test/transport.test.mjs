@@ -218,3 +218,11 @@ timedTest("the gRPC port and an untrusted CA get a hint", async () => {
     await assert.rejects(fakeClient(networkError(code)).client.get("k"), { message });
   }
 });
+
+timedTest("a closed client does not rule out an earlier write with the key", async () => {
+  const { client } = fakeClient(noContent);
+  await client.close();
+  await assert.rejects(client.increment("k"), { code: "CLIENT_CLOSED", outcome: "not_applied" });
+  const expected = { code: "CLIENT_CLOSED", outcome: "refused", idempotencyKey: "pay-17" };
+  await assert.rejects(client.increment("k", { idempotencyKey: "pay-17" }), expected);
+});

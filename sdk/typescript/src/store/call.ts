@@ -50,7 +50,8 @@ export class Call<T> {
     if (this.#final) throw this.#failures.rejected(this.#final);
     if (signal?.aborted) throw this.#failures.cancelled(signal.reason);
     const timedOut = performance.now() >= this.#deadline;
-    throw this.#failures.exhausted(timedOut ? `timed out after ${timeoutMs} ms` : "no endpoint is usable");
+    const summary = timedOut ? `timed out after ${timeoutMs} ms` : "no endpoint is usable";
+    throw this.#failures.exhausted(summary + this.#endpoints.proxyNote);
   }
 
   async #tryEndpoints(): Promise<void> {

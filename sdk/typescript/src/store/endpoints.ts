@@ -1,10 +1,12 @@
 /** The nodes of a cluster, in the order in which to try them. */
 export class Endpoints {
+  readonly proxyNote: string;
   readonly #origins: readonly string[];
   #first: number;
 
   /** Starts at a random node, which spreads clients over the cluster. */
-  constructor(origins: readonly string[]) {
+  constructor(origins: readonly string[], proxyNote: string) {
+    this.proxyNote = proxyNote;
     this.#origins = origins;
     this.#first = Math.floor(Math.random() * origins.length);
   }

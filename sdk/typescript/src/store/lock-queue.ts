@@ -18,8 +18,8 @@ import { KeyInfo } from "./entry.js";
 import { now, Term } from "./lifetime.js";
 import { aborted, notApplied, type Registrar } from "./registrar.js";
 import { asKvonceError, marginMs, type Registration, Write, writeOf } from "./registration.js";
-import type { Limits, Reply } from "./request.js";
-import { type Access, Watch } from "./watch.js";
+import type { Access, Limits, Reply } from "./request.js";
+import { Watch } from "./watch.js";
 import { planWatch, type WatchOptions } from "./watch-options.js";
 
 /** A lock that is held only briefly needs no watch. */

@@ -12,10 +12,9 @@ import { acquire, lockLost, type Place } from "./lock-queue.js";
 import type { CallOptions, IncrementOptions, PutOptions } from "./options.js";
 import { closeAll, notApplied, Registrar } from "./registrar.js";
 import { type Registration, writeOf } from "./registration.js";
-import type { Limits } from "./request.js";
+import type { Access, Limits } from "./request.js";
 import type { Transport } from "./transport.js";
 import { checkRefreshed, decodeTxnResult, encodeTxn, expecting, type Txn, type TxnResult } from "./txn.js";
-import type { Access } from "./watch.js";
 
 const CALL_OPTIONS = ["timeoutMs", "signal"];
 const MAX_NAME_BYTES = 256 - " (locks)".length;

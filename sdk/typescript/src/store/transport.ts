@@ -4,7 +4,8 @@ import { Limiter } from "../core/limiter.js";
 import { type AttemptResult, Call } from "./call.js";
 import { Endpoints } from "./endpoints.js";
 import { FailureLog, networkFailure, responseFailure } from "./failure.js";
-import { type Fetch, type Limits, type Reply, type Request, VALUE_TYPE } from "./request.js";
+import { type Access, type Fetch, type Limits, type Reply, type Request, VALUE_TYPE } from "./request.js";
+import { sizeFailure } from "./request-size.js";
 import type { TokenSource } from "./token.js";
 
 /**
@@ -19,8 +20,8 @@ export class Transport {
   readonly #calls = new Limiter(MAX_CALLS_IN_FLIGHT);
   readonly #urgentCalls = new Limiter(MAX_CALLS_IN_FLIGHT);
 
-  constructor(origins: readonly string[], token: TokenSource, fetch: Fetch) {
-    this.#endpoints = new Endpoints(origins);
+  constructor({ origins, proxyNote, token, fetch }: Access) {
+    this.#endpoints = new Endpoints(origins, proxyNote);
     this.#token = token;
     this.#fetch = fetch;
   }
@@ -31,6 +32,8 @@ export class Transport {
     limits: Limits,
     failures = new FailureLog(request.kind, request.idempotencyKey),
   ): Promise<T> {
+    const oversized = sizeFailure(request.path, request.body);
+    if (oversized) throw failures.rejected(oversized);
     const deadline = performance.now() + limits.timeoutMs;
     const limiter = request.urgent ? this.#urgentCalls : this.#calls;
     // A call that started at its deadline would only lose its connection, and make the outcome unknown.

@@ -4,7 +4,7 @@ import type { KvonceError } from "../core/errors.js";
 import { backOff } from "../core/timing.js";
 import { Endpoints } from "./endpoints.js";
 import { type Failure, FailureLog } from "./failure.js";
-import type { Limits } from "./request.js";
+import type { Access, Limits } from "./request.js";
 
 /** How long to wait for an unavailable node that may have the history which the others have lost. */
 const HISTORY_GRACE_MS = 3000;
@@ -24,8 +24,8 @@ export class WatchNodes {
   /** Set by the first failure. */
   #warnAt: number | undefined;
 
-  constructor(origins: readonly string[], limits: Limits) {
-    this.#endpoints = new Endpoints(origins);
+  constructor({ origins, proxyNote }: Access, limits: Limits) {
+    this.#endpoints = new Endpoints(origins, proxyNote);
     this.#limits = limits;
     this.deadline = performance.now() + limits.timeoutMs;
   }
@@ -37,9 +37,9 @@ export class WatchNodes {
     if (rounds > 0) await backOff(rounds - 1, this.deadline, signal);
     this.checkSignal();
     const remainingMs = this.deadline - performance.now();
-    if (remainingMs <= 0) throw this.#failures.exhausted(`timed out after ${timeoutMs} ms`);
+    if (remainingMs <= 0) throw this.#exhausted(`timed out after ${timeoutMs} ms`);
     const [endpoint] = this.#usable();
-    if (endpoint === undefined) throw this.#failures.exhausted("no endpoint can serve the watch");
+    if (endpoint === undefined) throw this.#exhausted("no endpoint can serve the watch");
     const patienceMs = Math.min(timeoutMs / 3, MAX_FIRST_PATIENCE_MS) * (rounds + 1);
     return { endpoint, patienceMs: Math.min(patienceMs, remainingMs) };
   }
@@ -70,7 +70,8 @@ export class WatchNodes {
     this.#warnAt ??= performance.now() + QUIET_OUTAGE_MS;
     if (performance.now() < this.#warnAt) return;
     this.#warnAt = Infinity;
-    process.emitWarning(`a watch is still reconnecting: ${failure.message}`, "KvonceWarning");
+    const reason = failure.message + this.#endpoints.proxyNote;
+    process.emitWarning(`a watch is still reconnecting: ${reason}`, "KvonceWarning");
   }
 
   /** Returns the error once no node is likely to have the changes that the watch needs. */
@@ -84,6 +85,10 @@ export class WatchNodes {
   forgetHistory(): void {
     this.#gone.clear();
     this.#graceEnds = Infinity;
+  }
+
+  #exhausted(summary: string): KvonceError {
+    return this.#failures.exhausted(summary + this.#endpoints.proxyNote);
   }
 
   #usable(): string[] {

@@ -3,21 +3,14 @@
 import { parseObject, readBoolean, readInteger, readObjects } from "../core/json.js";
 import { atTime, onAbort } from "../core/timing.js";
 import { type Failure, networkFailure, noResponse, responseFailure } from "./failure.js";
-import type { Fetch, Limits } from "./request.js";
+import type { Access, Limits } from "./request.js";
+import { sizeFailure } from "./request-size.js";
 import { EventParser, type ServerEvent } from "./sse.js";
-import type { TokenSource } from "./token.js";
 import { type ConsistentListing, type WatchBatch, WatchEvent } from "./watch-events.js";
 import { WatchNodes } from "./watch-nodes.js";
 import type { WatchPlan } from "./watch-options.js";
 
 const EVENT_STREAM = "text/event-stream";
-
-/** How to reach a cluster. */
-export interface Access {
-  origins: readonly string[];
-  token: TokenSource;
-  fetch: Fetch;
-}
 
 export class Watch {
   readonly #access: Access;
@@ -34,7 +27,7 @@ export class Watch {
     this.#access = access;
     this.#plan = plan;
     this.#signal = limits.signal;
-    this.#nodes = new WatchNodes(access.origins, limits);
+    this.#nodes = new WatchNodes(access, limits);
     this.#start = plan.start;
   }
 
@@ -72,6 +65,8 @@ export class Watch {
 
   /** Yields the batches of one connection, and returns why it ended. */
   async *#connect(endpoint: string, patienceMs: number): AsyncGenerator<WatchBatch, Failure> {
+    const oversized = sizeFailure(this.#plan.path);
+    if (oversized) return oversized;
     const connection = new AbortController();
     const stopListening = onAbort(this.#signal, () => {
       connection.abort();

@@ -15,6 +15,7 @@ from .._errors import KvonceError, Outcome, OutcomeUnknownError, UnavailableErro
 from .credentials import Credentials
 from .flow import Admit, Failure, Flow, Send, Sleep
 from .problem import parse_problem, tls_rejection
+from .request_size import check_size
 
 T = TypeVar("T")
 
@@ -73,15 +74,18 @@ class Cluster:
         """Report whether to keep recording outcomes in the background, as `close` briefly does."""
         return time.monotonic() < self._completions_end
 
-    def check_open(self) -> None:
+    def check_open(self, idempotency_key: str | None = None) -> None:
+        """Raise an error if the client is closed. An earlier call may have used the caller's key."""
         if self.closed:
-            raise KvonceError("the client is closed", "CLIENT_CLOSED", "not_applied")
+            outcome: Outcome = "not_applied" if idempotency_key is None else "refused"
+            raise KvonceError("the client is closed", "CLIENT_CLOSED", outcome, idempotency_key=idempotency_key)
 
     def timeout_or_default(self, timeout: Duration | None) -> float:
         return self.timeout if timeout is None else to_seconds("timeout", timeout)
 
     def call(self, request: Request[T], timeout: float, history: "History[T] | None" = None) -> Flow[T]:
         """Send the request until it has a definite response, or the timeout expires."""
+        check_size(request.target, request.body, request.unsent_outcome)
         deadline = time.monotonic() + timeout
         # The slot covers all attempts. Otherwise every queued call would be aimed at the node that
         # was preferred when it was queued, and would queue again after finding that node down.

@@ -130,7 +130,7 @@ class Write:
         return self._send("POST", "/v1/txn", parse_txn, encode_txn(compare, then, otherwise))
 
     def _send(self, method: str, target: str, parse: Callable[[httpx.Response], T], body: bytes = b"") -> Flow[T]:
-        self.cluster.check_open()
+        self.cluster.check_open(self.idempotency_key)
         timeout = self.cluster.timeout_or_default(self.timeout)
         key = str(uuid.uuid4()) if self.idempotency_key is None else self.idempotency_key
         headers = {"Idempotency-Key": idempotency_header(key)}

@@ -16,6 +16,7 @@ from .._errors import KvonceError, UnavailableError, invalid
 from .._events import ConsistentListing, EventParser, ServerEvent, WatchBatch, parse_events
 from .cluster import Cluster, backoff
 from .problem import parse_problem, tls_rejection
+from .request_size import check_size
 
 _log = logging.getLogger("kvonce")
 
@@ -79,6 +80,7 @@ class WatchState:
         if not 0.25 <= heartbeat <= 60:
             raise invalid(f"heartbeat must be from 0.25 to 60 seconds, not {heartbeat}")
         self._query = f"{_keys_query(key, options)}&heartbeat={round(heartbeat * 1000)}ms&reset=false"
+        check_size(self._query, None, "not_applied")
         self._start = _start_query(options) + ("" if follow else "&follow=false")
         self._reset = to_flag("reset", options.get("reset", options.get("listing", False)))
         self._progress = to_flag("progress", options.get("progress", False))

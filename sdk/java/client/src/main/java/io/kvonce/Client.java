@@ -330,7 +330,7 @@ public final class Client implements AutoCloseable {
     }
 
     private <T> T write(String method, String target, byte[] body, Function<HttpResponse<byte[]>, T> parse) {
-        cluster.checkOpen();
+        cluster.checkOpen(idempotencyKey);
         String key = idempotencyKey == null ? UUID.randomUUID().toString() : idempotencyKey;
         Request<T> request = new Request<>(Request.Kind.WRITE, method, target, body, parse);
         // For printable ASCII, a JSON string is also an RFC 8941 string.

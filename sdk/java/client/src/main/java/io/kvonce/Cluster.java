@@ -127,8 +127,16 @@ final class Cluster {
     }
 
     void checkOpen() {
+        checkOpen(null);
+    }
+
+    /** Throws if the client is closed. An earlier call may have used the caller's key. */
+    void checkOpen(@Nullable String idempotencyKey) {
         if (closed) {
-            throw KvonceException.notApplied("CLIENT_CLOSED", "the client is closed", null);
+            Outcome outcome = idempotencyKey == null ? Outcome.NOT_APPLIED : Outcome.REFUSED;
+            var error = new KvonceException("CLIENT_CLOSED", outcome, Action.RETRY, "the client is closed", null);
+            error.idempotencyKey = idempotencyKey;
+            throw error;
         }
     }
 

@@ -134,7 +134,7 @@ final class History<T> {
     }
 
     private void note(String url, String text, boolean maybeSent) {
-        failures.put(url, url + ": " + text);
+        failures.put(url, Proxies.describeRoute(url) + ": " + text);
         maybeApplied |= maybeSent && request.kind != Request.Kind.READ;
     }
 

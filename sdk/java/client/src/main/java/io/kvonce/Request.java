@@ -18,6 +18,10 @@ import org.jspecify.annotations.Nullable;
 /** A request that is safe to repeat, and the loop that retries it across the nodes. */
 final class Request<T> {
     private static final long FIRST_ATTEMPT_MILLIS = 3000;
+    /** A node's limit on the request line and the headers. */
+    private static final int MAX_TARGET_BYTES = 256 << 10;
+    /** The highest value of the setting max_request_bytes. */
+    private static final int MAX_BODY_BYTES = 6 << 20;
 
     /** Determines which errors hold for earlier attempts too. */
     enum Kind { READ, WRITE, SEQUENCED, INBOX, PROCESS }
@@ -57,6 +61,8 @@ final class Request<T> {
     }
 
     T call(Cluster cluster, long timeoutMillis, History<T> history) {
+        checkSize("URL", target.length(), MAX_TARGET_BYTES);
+        checkSize("body", body.length, MAX_BODY_BYTES);
         long deadline = Durations.now() + timeoutMillis;
         interrupted = false;
         Semaphore slots = urgent ? cluster.urgentCalls : cluster.calls;
@@ -82,6 +88,17 @@ final class Request<T> {
             if (interrupted) {
                 Thread.currentThread().interrupt();
             }
+        }
+    }
+
+    /**
+     * A node would close the connection while such a request is being sent, which looks like an outage.
+     * The error is that for a smaller excess, so that callers treat both alike.
+     */
+    private void checkSize(String part, int bytes, int limit) {
+        if (bytes > limit) {
+            String text = "the request's " + part + " has " + bytes + " bytes; no cluster accepts more than " + limit;
+            throw new KvonceException("REQUEST_TOO_LARGE", unsentOutcome, Action.RETRY, text, null).withStatus(413);
         }
     }
 

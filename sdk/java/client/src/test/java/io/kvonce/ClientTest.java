@@ -13,6 +13,7 @@ import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.net.ProxySelector;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -216,6 +217,64 @@ class ClientTest {
     void handlerWithoutResultAcceptsAnExpiredOne() {
         replies.put("begin/c/m", () -> "200 {'status':'duplicate_result_gone'}");
         assertEquals(Receipt.Status.DUPLICATE, client.once("c", MESSAGE, DEFAULTS, attempt -> fail()).status());
+    }
+
+    @Test
+    void receiptKeepsTheConditionsResultAfterItsOwnHasExpired() {
+        for (boolean succeeded : List.of(true, false)) {
+            String txn = "{'succeeded':" + succeeded + ",'ops':[],'revision':9}";
+            replies.put("process/c/m", () -> "200 {'status':'duplicate_result_gone','txn':" + txn + "}");
+            assertEquals(new Txn.Result(succeeded, List.of(), 9), client.process("c", MESSAGE, Txn.of()).txn());
+        }
+    }
+
+    @Test
+    void messageIdOfPostfixIsNotARoundedNumber() {
+        assertDoesNotThrow(() -> Message.of("<20270110065915.123456789E23@mail.example.com>"));
+        Checks.failsWith("INVALID_ARGUMENT", () -> Message.of("order/" + (double) 1234567890123456789L));
+        Checks.failsWith("INVALID_ARGUMENT", () -> Message.of(String.valueOf((double) 1234567890123456789L)));
+    }
+
+    @Test
+    void oversizedRequestIsNotSent() {
+        node.stop(0);
+        Client impatient = client.withTimeout(Duration.ofSeconds(1));
+        String longKey = "k".repeat(300 << 10);
+        String largeValue = "v".repeat(7 << 20);
+        for (Executable call : List.<Executable>of(
+                () -> impatient.list(longKey).findFirst(),
+                () -> impatient.put("k", largeValue),
+                () -> impatient.txn(Txn.of(Op.put("k", largeValue))))) {
+            assertEquals(Outcome.NOT_APPLIED, Checks.failsWith("REQUEST_TOO_LARGE", call).outcome());
+        }
+    }
+
+    @Test
+    void closedClientDoesNotRuleOutAnEarlierWriteWithTheKey() {
+        Client retry = client.withIdempotencyKey("pay-17");
+        client.close();
+        assertEquals(Outcome.NOT_APPLIED, Checks.failsWith("CLIENT_CLOSED", () -> client.increment("n", 1)).outcome());
+        KvonceException error = Checks.failsWith("CLIENT_CLOSED", () -> retry.increment("n", 1));
+        assertEquals(Outcome.REFUSED, error.outcome());
+        assertEquals("pay-17", error.idempotencyKey());
+    }
+
+    @Test
+    void failedConnectionNamesTheProxy() {
+        String endpoint = "http://127.0.0.1:1";
+        String proxy = "through the proxy 127.0.0.1:" + node.getAddress().getPort();
+        ProxySelector original = ProxySelector.getDefault();
+        ProxySelector.setDefault(ProxySelector.of(node.getAddress())); // It responds with an error page.
+        try (Client proxied = Client.builder().endpoints(endpoint).build()) {
+            assertTrue(Checks.failsWith("UNEXPECTED_RESPONSE", () -> proxied.get("k")).detail().contains(proxy));
+            node.stop(0);
+            Client impatient = proxied.withTimeout(Duration.ofMillis(500));
+            assertTrue(Checks.failsWith("UNAVAILABLE", () -> impatient.get("k")).detail().contains(proxy));
+        } finally {
+            ProxySelector.setDefault(original);
+        }
+        Client direct = client.withTimeout(Duration.ofMillis(500));
+        assertFalse(Checks.failsWith("UNAVAILABLE", () -> direct.get("k")).detail().contains("proxy"));
     }
 
     @Test

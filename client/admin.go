@@ -52,38 +52,30 @@ func (c *Client) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leade
 // and raftAddress is its Raft host:port. AddMember returns [ErrRefused] if the node does not match
 // the arguments. It is idempotent.
 func (c *Client) AddMember(ctx context.Context, id, raftAddress string) error {
-	return c.driver.ChangeMembers(ctx, "add member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
-		_, err := n.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress, Forward: true})
-		return err
-	})
+	request := &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress, Forward: true}
+	return engine.ChangeMembers(ctx, c.driver, "add member", request, kvoncev1.ClusterClient.AddMember)
 }
 
 // UpdateMember changes a member's Raft address (host:port). It returns [ErrRefused] if the node
 // does not respond there. It is idempotent. A member that can still reach another member announces
 // its new address automatically.
 func (c *Client) UpdateMember(ctx context.Context, id, raftAddress string) error {
-	return c.driver.ChangeMembers(ctx, "update member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
-		_, err := n.AddMember(ctx, &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress, Moves: true, Forward: true})
-		return err
-	})
+	request := &kvoncev1.AddMemberRequest{NodeId: id, RaftAddress: raftAddress, Moves: true, Forward: true}
+	return engine.ChangeMembers(ctx, c.driver, "update member", request, kvoncev1.ClusterClient.AddMember)
 }
 
 // PromoteMember turns a non-voter into a voter. The non-voter must have caught up. PromoteMember is
 // idempotent.
 func (c *Client) PromoteMember(ctx context.Context, id string) error {
-	return c.driver.ChangeMembers(ctx, "promote member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
-		_, err := n.PromoteMember(ctx, &kvoncev1.PromoteMemberRequest{NodeId: id, Forward: true})
-		return err
-	})
+	request := &kvoncev1.PromoteMemberRequest{NodeId: id, Forward: true}
+	return engine.ChangeMembers(ctx, c.driver, "promote member", request, kvoncev1.ClusterClient.PromoteMember)
 }
 
 // RemoveMember permanently removes a node. It returns [ErrRefused] if the remaining voters would
 // have no reachable quorum. It is idempotent.
 func (c *Client) RemoveMember(ctx context.Context, id string) error {
-	return c.driver.ChangeMembers(ctx, "remove member", func(ctx context.Context, n kvoncev1.ClusterClient) error {
-		_, err := n.RemoveMember(ctx, &kvoncev1.RemoveMemberRequest{NodeId: id, Forward: true})
-		return err
-	})
+	request := &kvoncev1.RemoveMemberRequest{NodeId: id, Forward: true}
+	return engine.ChangeMembers(ctx, c.driver, "remove member", request, kvoncev1.ClusterClient.RemoveMember)
 }
 
 // Snapshot streams a consistent backup without blocking writes. By default, the backup contains

@@ -77,8 +77,8 @@
 //     [ErrJournalOutdated], normally before any write is sent. The copy cannot be detected if it
 //     was made before the registration or after Close, if the cluster has already dropped the
 //     client's tombstone, or if it rejects the client's credentials when the journal is opened.
-//   - Set [WithTTL] above the longest expected downtime. After the client expires, an interrupted
-//     write that did run is reported as Applied, without its response.
+//   - Restart within the client's TTL, which is 24 hours by default; see [WithTTL]. After the client
+//     expires, an interrupted write that did run is reported as Applied, without its response.
 //   - Only one client can open a journal at a time; others get [ErrJournalLocked].
 //   - A journal belongs to one cluster, and stays valid when that cluster is restored or recovered.
 //     Using it with any other cluster returns [ErrWrongCluster]. So does repeating a labeled call

@@ -60,6 +60,7 @@ func WithName(name string) Option { return func(c *engine.Config) { c.Name, c.Na
 
 // WithTTL sets how much cluster time may pass without a request or automatic keepalive before the
 // client expires. With default cluster settings, the range is 5 s to 24 h and the default is 5 min.
+// With [WithJournal], the default is 24 h, or the cluster's maximum if that is lower.
 func WithTTL(d time.Duration) Option { return func(c *engine.Config) { c.TTL = d } }
 
 // WithOrdered makes the cluster apply the client's writes in the order they were first sent.

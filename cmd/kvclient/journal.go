@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"time"
 
 	"github.com/spf13/pflag"
 
@@ -18,8 +17,8 @@ const journalLabel = "kvclient"
 
 func (a *app) journalFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&a.journal, "journal", "", "journal `file` for this write; a rerun, even after a crash, returns the original result")
-	fs.DurationVar(&a.journalTTL, "journal-ttl", 24*time.Hour, "how long the cluster retains the result of an interrupted run, "+
-		"in cluster time; at most the setting client_ttl_max_ms")
+	fs.DurationVar(&a.journalTTL, "journal-ttl", 0, "how long the cluster retains the result of an interrupted run, "+
+		"in cluster time; 0 means 24h, or the setting client_ttl_max_ms if that is lower")
 }
 
 // fenced makes writes conditional on the lock given by --fence, if that flag is set.
@@ -45,13 +44,19 @@ func (a *app) write(ctx context.Context, f func(context.Context, client.Commands
 		return err
 	}
 	err := a.withClient(ctx, journaled, client.WithJournal(a.journal), client.WithTTL(a.journalTTL))
-	if failed, ok := errors.AsType[*client.Error](err); ok && failed.Meta.Replayed {
+	if isReplayedRejection(err) {
 		a.hint("this is the result of the first run, replayed from %s; use a new journal file to try again", a.journal)
 	}
 	if errors.Is(err, client.ErrJournalLocked) {
 		return &client.Error{Code: "JOURNAL_LOCKED", Outcome: client.Unknown, Message: "another process is using this journal; rerun the command later to get its result", Cause: err}
 	}
 	return err
+}
+
+// isReplayedRejection reports whether err is an earlier run's failure, and that run had no effect.
+func isReplayedRejection(err error) bool {
+	failed, ok := errors.AsType[*client.Error](err)
+	return ok && failed.Meta.Replayed && failed.Outcome == client.NotApplied
 }
 
 // journalUsed returns the error for a command whose journal belongs to a different one. kvclient

@@ -92,6 +92,24 @@ func TestJournalIsBoundToOneCommand(t *testing.T) {
 	}
 }
 
+func TestJournalTakesTheClustersMaximumTTL(t *testing.T) {
+	slow.Test(t)
+	b := newBinary(t, clustertest.Start(t, localcluster.Config{}))
+	require.Zero(t, b.run("", "settings", "set", "client_ttl_max_ms=1h").code)
+	path := filepath.Join(t.TempDir(), "journal")
+	require.Equal(t, result{0, "1\n", ""}, b.run("", "incr", "n", "--journal", path))
+	explicit := b.run("", "incr", "n", "--journal", path+"2", "--journal-ttl", "24h")
+	require.Contains(t, explicit.stderr, "client_ttl_max_ms")
+}
+
+// A journal also replays the error of a write that was applied, but whose client had expired.
+func TestOnlyAWriteWithoutEffectInvitesANewJournal(t *testing.T) {
+	for _, outcome := range []client.Outcome{client.NotApplied, client.Applied, client.Unknown} {
+		replayed := &client.Error{Code: "CLIENT_EXPIRED", Outcome: outcome, Meta: client.Meta{Replayed: true}}
+		require.Equal(t, outcome == client.NotApplied, isReplayedRejection(replayed), outcome)
+	}
+}
+
 // A rerun can fail before it reads its journal, although the first run was applied.
 func TestRerunThatFailsEarlyGivesUnknownOutcome(t *testing.T) {
 	for name, test := range map[string]struct {

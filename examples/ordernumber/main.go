@@ -32,7 +32,7 @@ func run(order string) error {
 	defer cancel()
 	endpoints := cmp.Or(os.Getenv("KVONCE_ENDPOINTS"), "127.0.0.1:4101,127.0.0.1:4102,127.0.0.1:4103")
 	journal := os.ExpandEnv("$HOME/orders.journal") // Every run must find the same file.
-	c, err := client.Open(ctx, client.WithEndpoints(endpoints), client.WithJournal(journal), client.WithTTL(time.Hour))
+	c, err := client.Open(ctx, client.WithEndpoints(endpoints), client.WithJournal(journal))
 	if err != nil {
 		return err
 	}

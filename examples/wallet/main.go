@@ -66,7 +66,7 @@ func connect(ctx context.Context, options ...client.Option) (*client.Client, err
 func connectWithJournal(ctx context.Context) (*client.Client, error) {
 	journal := os.ExpandEnv("$HOME/wallet.journal") // Every run must find the same file.
 	// If the service is down for longer than its TTL, only the outcomes of its last transfers remain.
-	return connect(ctx, client.WithJournal(journal), client.WithTTL(time.Hour))
+	return connect(ctx, client.WithJournal(journal))
 }
 
 // disconnect uses a context of its own, because a signal may have cancelled that of the program.

@@ -14,6 +14,10 @@ const caHint = ": specify the cluster's CA certificate (--tls-ca, client.WithTLS
 // wireStatus matches the prefix that gRPC adds to a status message.
 var wireStatus = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
+// proxyResponse matches the status in gRPC's dump of a proxy's response. The rest is never quoted,
+// because an error page may echo the credentials.
+var proxyResponse = regexp.MustCompile(`failed to do connect handshake, response: "HTTP/\S+ (\d+[\w ]*)`)
+
 // describeConnError strips gRPC's wrapping from a connection error and explains common mistakes.
 func describeConnError(text string) string {
 	text = wireStatus.ReplaceAllString(text, "")
@@ -32,6 +36,9 @@ func describeConnError(text string) string {
 	}
 	if strings.Contains(reason, "first record does not look like a TLS handshake") {
 		reason = "the node does not use TLS: start it with --tls-cert, or connect without --tls-ca (client.WithTLS)"
+	}
+	if match := proxyResponse.FindStringSubmatch(reason); match != nil {
+		reason = "the proxy responded with " + match[1]
 	}
 	reason = strings.TrimPrefix(strings.TrimPrefix(reason, "transport: "), "Error while dialing: ")
 	return before + reason

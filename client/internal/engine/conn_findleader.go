@@ -139,7 +139,7 @@ func (e *engine) roundFailed(round *connector) {
 		return
 	}
 	if round.tlsMismatch {
-		e.failUnsent(consume.CodeUnavailable, "no connection: "+describeConnError(e.connErr.Error()))
+		e.failUnsent(consume.CodeUnavailable, "no connection: "+describeConnError(e.connErr.Error())+e.routeSuffix())
 		return
 	}
 	// A client with a journal keeps its in-flight requests, so that its own cluster can resolve

@@ -16,7 +16,12 @@ import (
 )
 
 // lookups holds a client's unfinished DNS lookups, so that a timeout can name them.
-type lookups struct{ addrs sync.Map } // from *lookup to its address
+type lookups struct {
+	addrs sync.Map // from *lookup to its address
+	// bypassesProxy reports that the caller's dial options, such as a dialer, override the
+	// environment's proxy. That shows in a lookup, which gRPC otherwise leaves to the proxy.
+	bypassesProxy atomic.Bool
+}
 
 const waitingForLookup = "; waiting for the DNS lookup of "
 
@@ -60,8 +65,6 @@ func (d *Driver) newLookup(addr string) *lookup {
 		shuffle: d.mayBeLoadBalancer(addr)}
 }
 
-func (d *Driver) lookupSuffix() string { return d.engine.lookups.suffix() }
-
 // mayBeLoadBalancer needs no mutex, because the configured endpoints never change.
 func (d *Driver) mayBeLoadBalancer(addr string) bool {
 	return d.engine.endpoints.mayBeLoadBalancer(addr)
@@ -69,6 +72,9 @@ func (d *Driver) mayBeLoadBalancer(addr string) bool {
 
 // Build implements resolver.Builder.
 func (l *lookup) Build(t resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions) (resolver.Resolver, error) {
+	if proxyFor(t.Endpoint()) != "" {
+		l.unfinished.bypassesProxy.Store(true)
+	}
 	l.unfinished.addrs.Store(l, t.Endpoint())
 	r, err := l.Builder.Build(t, lookupResults{cc, l}, o)
 	if err != nil {

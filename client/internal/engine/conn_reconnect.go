@@ -84,7 +84,7 @@ func (d *Driver) recordConnError(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.engine.connErr = err
-	d.config.Log.Debug("no connection", "err", err)
+	d.config.Log.Debug("no connection", "err", describeConnError(err.Error())+d.engine.routeSuffix())
 }
 
 // serve uses a session until it fails or is retired. If the session was forwarded and the leader

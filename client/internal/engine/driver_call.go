@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/kvonce/kvonce/client/consume"
-	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/internal/wire/tracecontext"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -88,9 +87,7 @@ func (d *Driver) warnOfEndlessCall(x *call) {
 // engine.receive, and engine.finish then closes x.done.
 func (d *Driver) begin(ctx context.Context, x *call) *Error {
 	if x.size > x.sizeLimit() {
-		err := x.fail(convert.Code(kvoncev1.Code_REQUEST_TOO_LARGE), NotApplied, "the request exceeds the limit of 2097152 bytes")
-		err.Limit = MaxRequestBytes
-		return err
+		return tooLarge(x.op)
 	}
 	if ctx.Err() != nil {
 		err := x.fail(consume.CodeNotSent, NotApplied, "")

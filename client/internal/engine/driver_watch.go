@@ -47,6 +47,9 @@ type EventBatch struct {
 // fails. It resumes on another node without losing or repeating an event.
 func (d *Driver) Watch(ctx context.Context, spec WatchSpec, yield func(EventBatch) bool) error {
 	w := &watcher{driver: d, WatchSpec: spec, cluster: spec.Cluster, mode: spec.Mode, revision: spec.Revision}
+	if err := checkSize(spec.Op, w.request()); err != nil {
+		return err
+	}
 	return w.run(ctx, yield)
 }
 

@@ -34,6 +34,8 @@ type engine struct {
 	// one, or nil. At most one of them is set.
 	id          *identity
 	registering *call
+	// requestedTTL is the TTL that the unfinished registration requests.
+	requestedTTL time.Duration
 	// eager requests a registration even if no write is waiting.
 	eager bool
 	// clusterID identifies the cluster that the client is bound to. It is nil until the client
@@ -308,12 +310,12 @@ func (e *engine) waitError(c *call) *Error {
 		return err
 	case e.stream == nil && e.connErr == nil:
 		addrs := strings.Join(slices.Concat(e.endpoints.configured, e.endpoints.learned), ", ")
-		return c.fail(consume.CodeUnavailable, NotApplied, "no connection to "+addrs+e.lookups.suffix())
+		return c.fail(consume.CodeUnavailable, NotApplied, "no connection to "+addrs+e.routeSuffix())
 	case e.stream == nil && errors.Is(e.connErr, errWrongCluster):
 		return c.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), NotApplied, e.connErr.Error())
 	case e.stream == nil:
 		reason := describeConnError(e.connErr.Error())
-		return c.fail(consume.CodeUnavailable, NotApplied, "no connection: "+reason+e.lookups.suffix())
+		return c.fail(consume.CodeUnavailable, NotApplied, "no connection: "+reason+e.routeSuffix())
 	case e.id != nil && c.kind == kindWrite && !e.hasCapacity():
 		return c.fail(codeWindowFull, NotApplied, "too many earlier requests are unresolved")
 	case e.stream.loadOf(c).overloaded:

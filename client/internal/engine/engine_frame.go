@@ -151,6 +151,7 @@ func (e *engine) register(now time.Time) {
 		return
 	}
 	e.registering = newCall(kindRegister, "register")
+	e.requestedTTL = e.config.firstTTL()
 	e.registering.secret = newSecret()
 	if e.secret != nil {
 		e.registering.secret = e.secret
@@ -264,7 +265,7 @@ func (e *engine) registration(c *call) *kvoncev1.Register {
 	return &kvoncev1.Register{
 		Verifier: verifierOf(c.secret),
 		Name:     e.config.Name,
-		TtlMs:    uint64(e.config.TTL.Milliseconds()),
+		TtlMs:    uint64(e.requestedTTL.Milliseconds()),
 		Ordered:  e.config.Ordered,
 	}
 }

@@ -319,6 +319,8 @@ func (e *engine) handleRegisterResponse(s *stream, c *call, r *kvoncev1.Response
 		e.finish(c, r, nil, 0)
 		e.endpoints.suggest(s.addr, e.clusterID)
 		e.retireAll(s)
+	case e.adoptMaxTTL(r):
+		e.resend(c, now)
 	case permanent || failsBecauseFull:
 		e.registrationFailed(c, r)
 	default:

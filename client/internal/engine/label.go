@@ -207,7 +207,7 @@ func (d *Driver) awaitResolved(ctx context.Context, x, earlier *call) *Error {
 	defer d.mu.Unlock()
 	err := earlier.noResponseError("an earlier request with this label is still unresolved")
 	if e := d.engine; e.stream == nil && e.connErr != nil {
-		err.Message += "; no connection: " + describeConnError(e.connErr.Error())
+		err.Message += "; no connection: " + describeConnError(e.connErr.Error()) + e.routeSuffix()
 	}
 	err.Op = x.op
 	err.Cause = grace.ContextError(ctx)

@@ -113,7 +113,7 @@ func firstSuccess[R any](
 	if d.ctx.Err() != nil {
 		last = errClosed
 	}
-	return none, queryError(ctx, op, last)
+	return none, d.nameProxy(queryError(ctx, op, last), d.knownAddrs())
 }
 
 // bestDenial returns whichever of its two arguments is the more informative authentication or
@@ -170,14 +170,20 @@ func queryError(ctx context.Context, op string, err error) *Error {
 // Status returns the status of the member with the given id from the node at endpoint. An empty id
 // means that node itself.
 func (d *Driver) Status(ctx context.Context, endpoint, id string) (*kvoncev1.StatusResponse, error) {
-	r, err := d.fetchStatus(ctx, endpoint, id)
+	request := &kvoncev1.StatusRequest{NodeId: id}
+	if err := checkSize("status", request); err != nil {
+		return nil, err
+	}
+	r, err := d.fetchStatus(ctx, endpoint, request)
 	if err != nil {
-		return nil, queryError(ctx, "status", err)
+		return nil, d.nameProxy(queryError(ctx, "status", err), []string{endpoint})
 	}
 	return r, nil
 }
 
-func (d *Driver) fetchStatus(ctx context.Context, endpoint, id string) (*kvoncev1.StatusResponse, error) {
+func (d *Driver) fetchStatus(
+	ctx context.Context, endpoint string, request *kvoncev1.StatusRequest,
+) (*kvoncev1.StatusResponse, error) {
 	if d.ctx.Err() != nil {
 		return nil, errClosed
 	}
@@ -186,7 +192,7 @@ func (d *Driver) fetchStatus(ctx context.Context, endpoint, id string) (*kvoncev
 		return nil, err
 	}
 	defer conn.Close()
-	r, err := kvoncev1.NewClusterClient(conn).Status(ctx, &kvoncev1.StatusRequest{NodeId: id})
+	r, err := kvoncev1.NewClusterClient(conn).Status(ctx, request)
 	switch {
 	case err != nil:
 		return nil, d.engine.lookups.explain(ctx, endpoint, err)

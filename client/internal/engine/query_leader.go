@@ -8,18 +8,23 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // TransferLeader requests a leadership transfer from the leader, and returns the new leader.
 func (d *Driver) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leader, error) {
+	request := &kvoncev1.TransferLeaderRequest{NodeId: id, Forward: true}
+	if err := checkSize("transfer leader", request); err != nil {
+		return nil, err
+	}
 	for attempt := 0; ; attempt++ {
 		conn, err := d.dialLeader(ctx)
 		if err != nil {
 			return nil, err
 		}
-		r, err := kvoncev1.NewClusterClient(conn).TransferLeader(ctx, &kvoncev1.TransferLeaderRequest{NodeId: id, Forward: true})
+		r, err := kvoncev1.NewClusterClient(conn).TransferLeader(ctx, request)
 		_ = conn.Close() // a close error is irrelevant here
 		switch {
 		case err == nil:
@@ -33,16 +38,20 @@ func (d *Driver) TransferLeader(ctx context.Context, id string) (*kvoncev1.Leade
 // ChangeMembers sends a membership change to the leader, and retries across leader changes until
 // ctx is done. Retrying is safe because membership changes are idempotent. Once an attempt may have
 // had an effect, any later error has outcome Unknown.
-func (d *Driver) ChangeMembers(
-	ctx context.Context, op string, change func(context.Context, kvoncev1.ClusterClient) error,
+func ChangeMembers[Request proto.Message, Response any](
+	ctx context.Context, d *Driver, op string, request Request,
+	change func(kvoncev1.ClusterClient, context.Context, Request, ...grpc.CallOption) (Response, error),
 ) error {
+	if err := checkSize(op, request); err != nil {
+		return err
+	}
 	sent := false
 	for n := 0; ; n++ {
 		conn, err := d.dialLeader(ctx)
 		if err != nil {
 			return changeError(ctx, op, err, sent)
 		}
-		err = change(ctx, kvoncev1.NewClusterClient(conn))
+		_, err = change(kvoncev1.NewClusterClient(conn), ctx, request)
 		_ = conn.Close() // a close error is irrelevant here
 		code := status.Code(err)
 		sent = sent || !provesNoEffect(code)

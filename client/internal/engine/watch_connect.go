@@ -206,7 +206,7 @@ func (w *watcher) finalError(err error) error {
 		w.driver.watches.recheckCluster()
 		return w.fail(convert.Code(kvoncev1.Code_WRONG_CLUSTER), "all endpoints belong to another cluster; check the endpoints")
 	case isTLSMismatch(err):
-		return w.fail(consume.CodeUnavailable, "no connection: "+describeWatchFailure(err))
+		return w.fail(consume.CodeUnavailable, "no connection: "+describeWatchFailure(err)+w.driver.routeSuffix())
 	default:
 		return w.fail(clusterCode(code), describeWatchFailure(err))
 	}

@@ -248,7 +248,7 @@ func (w *watcher) interruption(ctx context.Context, connErr error) error {
 	}
 	err := w.fail(convert.Code(kvoncev1.Code_CANCELLED), "")
 	if connErr != nil {
-		err = w.fail(consume.CodeUnavailable, describeWatchFailure(connErr)+w.driver.lookupSuffix())
+		err = w.fail(consume.CodeUnavailable, describeWatchFailure(connErr)+w.driver.routeSuffix())
 	}
 	err.Cause = grace.ContextError(ctx)
 	return err

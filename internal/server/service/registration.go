@@ -40,6 +40,7 @@ func (h *requestHandler) registerResponse(r fsm.Result, err error) *kvoncev1.Res
 		out.Message = fmt.Sprintf("the TTL of a client, session or lock must be %d to %d ms "+
 			"(settings client_ttl_min_ms and client_ttl_max_ms)",
 			s[fsm.ClientTTLMin], s[fsm.ClientTTLMax])
+		out.Limit = s[fsm.ClientTTLMax]
 	}
 	if c := r.Client; c != nil {
 		clusterID := h.replica.View().ClusterID()

@@ -164,7 +164,7 @@ func (w webService) variants(id string) []webService {
 	legacy.legacyKeys, legacy.Principal = true, func(*http.Request) string { return "bob" }
 	webhook.KeyFunc = func(*http.Request, []byte) (string, error) { return id, nil }
 	anonymous := webhook
-	anonymous.Principal = func(*http.Request) string { return "" }
+	anonymous.Principal = func(*http.Request) string { return idempotent.Anonymous }
 	return []webService{w, legacy, webhook, anonymous}
 }
 

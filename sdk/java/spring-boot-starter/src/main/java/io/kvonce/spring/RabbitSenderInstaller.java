@@ -1,7 +1,9 @@
 package io.kvonce.spring;
 
 import com.rabbitmq.client.Channel;
+import java.util.Map;
 import java.util.Queue;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
@@ -63,7 +65,15 @@ final class RabbitSenderInstaller extends SenderInstaller implements SmartInitia
         return Decorators.wrap(factory, new FactoryAdvice(factory), Wrapped.class);
     }
 
-    private record FactoryAdvice(ConnectionFactory factory) implements MethodInterceptor {
+    private static final class FactoryAdvice implements MethodInterceptor {
+        private final ConnectionFactory factory;
+        /** A template keeps a reply channel for each factory that it sees, so each needs a single wrapper. */
+        private final Map<ConnectionFactory, ConnectionFactory> publisherWrappers = new ConcurrentHashMap<>();
+
+        FactoryAdvice(ConnectionFactory factory) {
+            this.factory = factory;
+        }
+
         @Override
         public @Nullable Object invoke(MethodInvocation call) throws Throwable {
             if (call.getMethod().getDeclaringClass() == InfrastructureProxy.class) {
@@ -76,8 +86,10 @@ final class RabbitSenderInstaller extends SenderInstaller implements SmartInitia
             if (result instanceof Connection connection) {
                 return Decorators.wrap(connection, RabbitSenderInstaller::wrapChannel);
             }
-            // That is the factory of a separate connection for publishers.
-            return result instanceof ConnectionFactory other ? wrap(other) : result;
+            if (result instanceof ConnectionFactory publisherFactory) {
+                return publisherWrappers.computeIfAbsent(publisherFactory, RabbitSenderInstaller::wrap);
+            }
+            return result;
         }
     }
 

@@ -9,6 +9,8 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -20,8 +22,10 @@ import org.springframework.amqp.rabbit.connection.ConnectionFactory;
 import org.springframework.amqp.rabbit.connection.SimpleResourceHolder;
 import org.springframework.amqp.rabbit.connection.SimpleRoutingConnectionFactory;
 import org.springframework.amqp.rabbit.core.RabbitTemplate;
+import org.springframework.amqp.support.AmqpHeaders;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.annotation.Bean;
+import org.springframework.messaging.handler.annotation.Header;
 import org.springframework.transaction.support.TransactionTemplate;
 import org.springframework.util.function.ThrowingConsumer;
 
@@ -190,5 +194,26 @@ class RabbitSendsTest extends WithBroker<RabbitBroker> {
         awaitLedger("a", "b");
         assertThat(script.calls).containsExactly("a", "b");
         assertThat(template().convertSendAndReceive(replies, "c")).isEqualTo("c answered");
+    }
+
+    static class ReplyAddress {
+        /** Each channel that waits for replies has its own address. */
+        @RabbitListener(queues = "${test.name}-replies")
+        public String on(@Header(AmqpHeaders.REPLY_TO) String address) {
+            return address;
+        }
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void reusesOneChannelForTheRepliesToAllRequests(boolean usesPublisherConnection) throws Exception {
+        createReplyQueue(Map.of());
+        start(List.of(RabbitTest.Plain.class, ReplyAddress.class), "spring.rabbitmq.template.reply-timeout=60s");
+        template().setUsePublisherConnection(usesPublisherConnection);
+        Set<Object> addresses = ConcurrentHashMap.newKeySet();
+        script.action = body -> addresses.add(template().convertSendAndReceive(replies, body));
+        send("a", "b", "c");
+        awaitLedger("a", "b", "c");
+        assertThat(addresses).hasSize(1);
     }
 }

@@ -3,6 +3,7 @@ package io.kvonce.spring;
 import java.time.Duration;
 import java.util.Queue;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executor;
@@ -13,6 +14,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Supplier;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.errors.InterruptException;
 import org.jspecify.annotations.Nullable;
@@ -21,8 +23,9 @@ import org.slf4j.LoggerFactory;
 import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
 
 /**
- * Runs the callbacks of one producer, in order. Kafka runs them on its only I/O thread, where one
- * that needs a transaction's lock would stop the confirmation that this transaction waits for.
+ * Runs the callbacks of one producer on one thread. Kafka runs them on its only I/O thread, where one
+ * that needs a transaction's lock would stop the confirmation that this transaction waits for. They
+ * keep Kafka's order, except that other senders' callbacks overtake {@link HeldCallbacks}.
  *
  * <p>A callback retains its record, so the queue is measured in the bytes of the records. Only
  * senders wait for room, which lets the queue exceed its capacity by the producer's own buffer.
@@ -35,14 +38,14 @@ final class KafkaCallbacks {
     private final long capacityBytes;
     private final Duration maxBlock;
     private final Executor executor = singleThread("kvonce-kafka-callbacks-", new LinkedBlockingQueue<>());
-    private final Queue<Queued> queue = new ConcurrentLinkedQueue<>();
-    private final AtomicInteger unfinished = new AtomicInteger();
+    private final Queue<Runnable> tasks = new ConcurrentLinkedQueue<>();
+    private final AtomicInteger unfinishedTasks = new AtomicInteger();
+    private final HeldCallbacks held = new HeldCallbacks(this::submit);
+    /** The size of all unfinished callbacks, including the held ones. */
     private final AtomicLong queuedBytes = new AtomicLong();
     private final ReentrantLock lock = new ReentrantLock();
     private final Condition callbackFinished = lock.newCondition();
     private volatile @Nullable Thread callbackThread;
-
-    private record Queued(Runnable callback, long bytes) { }
 
     KafkaCallbacks(long capacityBytes, Duration maxBlock) {
         this.capacityBytes = capacityBytes;
@@ -59,16 +62,18 @@ final class KafkaCallbacks {
         return executor;
     }
 
-    /** Queues a callback without blocking. */
-    void add(@Nullable RecordMetadata metadata, Runnable callback) {
-        add(new Queued(callback, weigh(metadata)));
+    /** Queues a callback without blocking. It runs when the hold supplies a finished future. */
+    void add(Thread sender, @Nullable RecordMetadata metadata, Supplier<CompletableFuture<?>> hold, Runnable callback) {
+        long bytes = weigh(metadata);
+        queuedBytes.addAndGet(bytes);
+        HeldCallbacks.Pending pending = new HeldCallbacks.Pending(hold, () -> finish(callback, bytes));
+        submit(() -> held.runOrHold(sender, pending));
     }
 
     /** The executor gets a task only if the queue was empty, because one for each record slows senders down. */
-    private void add(Queued queued) {
-        queuedBytes.addAndGet(queued.bytes);
-        queue.add(queued);
-        if (unfinished.getAndIncrement() == 0) {
+    private void submit(Runnable task) {
+        tasks.add(task);
+        if (unfinishedTasks.getAndIncrement() == 0) {
             executor.execute(this::drain);
         }
     }
@@ -76,13 +81,16 @@ final class KafkaCallbacks {
     private void drain() {
         callbackThread = Thread.currentThread();
         do {
-            Queued next = queue.remove();
-            run(next.callback);
-            boolean wasFull = queuedBytes.getAndAdd(-next.bytes) >= capacityBytes;
-            if (wasFull) {
-                admitSenders();
-            }
-        } while (unfinished.decrementAndGet() > 0);
+            tasks.remove().run();
+        } while (unfinishedTasks.decrementAndGet() > 0);
+    }
+
+    private void finish(Runnable callback, long bytes) {
+        run(callback);
+        boolean wasFull = queuedBytes.getAndAdd(-bytes) >= capacityBytes;
+        if (wasFull) {
+            admitSenders();
+        }
     }
 
     private static long weigh(@Nullable RecordMetadata metadata) {
@@ -137,13 +145,13 @@ final class KafkaCallbacks {
         }
     }
 
-    /** Waits for the callbacks that are queued, unless one of them is the caller. */
+    /** Waits for the callbacks that are queued or held, unless one of them is the caller. */
     void awaitQueued() {
-        if (unfinished.get() == 0 || Thread.currentThread() == callbackThread) {
+        if (queuedBytes.get() == 0 || Thread.currentThread() == callbackThread) {
             return;
         }
         CountDownLatch reached = new CountDownLatch(1);
-        add(new Queued(reached::countDown, 0));
+        submit(() -> held.finished().thenRun(reached::countDown));
         try {
             reached.await();
         } catch (InterruptedException e) {

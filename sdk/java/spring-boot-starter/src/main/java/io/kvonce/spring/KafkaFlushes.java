@@ -55,15 +55,19 @@ final class KafkaFlushes implements Runnable {
         private final long transitionsAtSend = transitions.get();
         private final CompletableFuture<Void> applicationFlush = nextApplicationFlush.get();
 
-        /** If one of the starter's flushes has cut that time short, waits for its end or for the transaction's. */
-        void awaitEnd(CompletableFuture<Void> transactionEnd) {
+        /**
+         * If one of the starter's flushes has cut that time short, returns a future that completes
+         * with its end or with the transaction's.
+         */
+        CompletableFuture<?> hold(CompletableFuture<Void> transactionEnd) {
             boolean cutShort = transitionsAtSend % 2 == 1 || transitionsAtSend != transitions.get();
             long remainingNanos = endNanos - System.nanoTime();
-            if (cutShort && remainingNanos > 0) {
-                CompletableFuture<Void> end = transactionEnd.copy();
-                end.completeOnTimeout(null, remainingNanos, TimeUnit.NANOSECONDS);
-                CompletableFuture.anyOf(end, applicationFlush).join();
+            if (!cutShort || remainingNanos <= 0) {
+                return HeldCallbacks.NO_HOLD;
             }
+            CompletableFuture<Void> end = transactionEnd.copy();
+            end.completeOnTimeout(null, remainingNanos, TimeUnit.NANOSECONDS);
+            return CompletableFuture.anyOf(end, applicationFlush);
         }
     }
 }

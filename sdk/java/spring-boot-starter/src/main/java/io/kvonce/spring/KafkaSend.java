@@ -25,8 +25,9 @@ final class KafkaSend implements Callback {
     /** Only a transaction's callback could come too early. */
     private final KafkaFlushes.@Nullable Lingering lingering;
     private final Result result = new Result();
-    /** The thread that is inside the producer's send method, if any. */
-    private volatile @Nullable Thread sender;
+    private final Thread sender = Thread.currentThread();
+    /** Whether the sender is inside the producer's send method. */
+    private volatile boolean sending;
 
     /** Like Kafka's own future, this completes after the callback. */
     private final class Result extends CompletableFuture<RecordMetadata> {
@@ -63,7 +64,7 @@ final class KafkaSend implements Callback {
     }
 
     <K, V> Future<RecordMetadata> start(Producer<K, V> producer, ProducerRecord<K, V> record) {
-        sender = Thread.currentThread();
+        sending = true;
         try {
             if (callback == null || callbacks.awaitRoom()) {
                 producer.send(record, this);
@@ -76,13 +77,13 @@ final class KafkaSend implements Callback {
             leaveFailureToCaller();
             throw e;
         } finally {
-            sender = null;
+            sending = false;
         }
     }
 
     @Override
     public void onCompletion(@Nullable RecordMetadata metadata, @Nullable Exception error) {
-        if (Thread.currentThread() == sender) {
+        if (sending && Thread.currentThread() == sender) {
             // The record was never accepted. Only the wait can tell whether the caller has been told.
             if (sends != null) {
                 sends.beforeWaiting(() -> respond(error));
@@ -94,7 +95,7 @@ final class KafkaSend implements Callback {
         if (callback == null) {
             finish(metadata, error);
         } else {
-            callbacks.add(metadata, () -> finishWhenReleased(metadata, error));
+            callbacks.add(sender, metadata, this::hold, () -> finish(metadata, error));
         }
     }
 
@@ -122,15 +123,14 @@ final class KafkaSend implements Callback {
                 ? Sends.rejection("Kafka", error) : Sends.outage("Kafka", error);
     }
 
-    private void finishWhenReleased(@Nullable RecordMetadata metadata, @Nullable Exception error) {
-        if (sends != null) {
-            sends.awaitCallbackRelease();
+    /** Returns a future that is unfinished while the callback would come too early for its transaction. */
+    private CompletableFuture<?> hold() {
+        CompletableFuture<Void> commit = sends == null ? HeldCallbacks.NO_HOLD : sends.callbackHold();
+        if (!commit.isDone() || lingering == null) {
+            return commit;
         }
-        if (lingering != null) {
-            CompletableFuture<Void> unknownEnd = new CompletableFuture<>();
-            lingering.awaitEnd(sends == null ? unknownEnd : sends.callbacksReleased());
-        }
-        finish(metadata, error);
+        CompletableFuture<Void> unknownEnd = new CompletableFuture<>();
+        return lingering.hold(sends == null ? unknownEnd : sends.callbacksReleased());
     }
 
     private void finish(@Nullable RecordMetadata metadata, @Nullable Exception error) {

@@ -22,7 +22,7 @@ import org.jspecify.annotations.Nullable;
 final class Sends {
     /** A transaction holds its locks while it waits. */
     private static final Duration LIMIT_IN_TRANSACTION = Duration.ofSeconds(10);
-    /** A commit that hangs must not stop all callbacks of a producer. */
+    /** A commit that hangs must not block the producer's flush and close forever. */
     private static final Duration CALLBACK_HOLD_LIMIT = Duration.ofSeconds(30);
     private static final ThreadLocal<@Nullable Sends> CURRENT = new ThreadLocal<>();
 
@@ -143,13 +143,14 @@ final class Sends {
         return CompletableFuture.allOf(unfinished.toArray(CompletableFuture<?>[]::new));
     }
 
-    /** Blocks a callback of these sends while a commit holds it back. */
-    void awaitCallbackRelease() {
+    /** Returns a future that is unfinished while a commit holds the callbacks of these sends back. */
+    CompletableFuture<Void> callbackHold() {
         for (Sends each = this; each != null; each = each.outer) {
-            if (each.holdsCallbacks) {
-                each.callbacksReleased.join();
+            if (each.holdsCallbacks && !each.callbacksReleased.isDone()) {
+                return each.callbacksReleased;
             }
         }
+        return HeldCallbacks.NO_HOLD;
     }
 
     /** Returns a future that completes with the commit, the rollback or the end of the attempt. */

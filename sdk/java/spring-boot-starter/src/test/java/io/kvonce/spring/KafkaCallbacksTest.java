@@ -3,6 +3,8 @@ package io.kvonce.spring;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.catchThrowable;
 
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -10,6 +12,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.producer.BufferExhaustedException;
@@ -70,6 +73,81 @@ class KafkaCallbacksTest extends WithKafkaReplies {
             }
             assertThat(sent).succeedsWithin(Duration.ofMinutes(1));
         });
+    }
+
+    /** Returns when the future of another thread's send has completed. */
+    private void awaitAnotherSender() {
+        CompletableFuture<?> sent = CompletableFuture.supplyAsync(() -> reply("unrelated")).join();
+        letAnotherListenerFlush();
+        assertThat(sent).succeedsWithin(Duration.ofMinutes(2));
+    }
+
+    @Test
+    void thatWaitsForItsLingerDelaysNoOtherSender() {
+        start(List.of(), LINGER);
+        inTransaction(() -> {
+            CompletableFuture<?> early = reply("a");
+            awaitAnotherSender();
+            assertThat(early).isNotDone();
+        });
+    }
+
+    /** Returns a connection whose open transaction blocks the commit of the ledger's row "a". */
+    private Connection obstructCommit() throws SQLException {
+        database.execute("ALTER TABLE ledger ADD UNIQUE (body) DEFERRABLE INITIALLY DEFERRED");
+        Connection obstacle = database.getDataSource().getConnection();
+        obstacle.setAutoCommit(false);
+        obstacle.createStatement().execute("INSERT INTO ledger (body) VALUES ('a')");
+        return obstacle;
+    }
+
+    private void awaitBlockedCommit() {
+        String blocked = "SELECT count(*) FROM pg_stat_activity WHERE datname = ? AND wait_event_type = 'Lock'";
+        eventually(() -> assertThat(database.queryForObject(blocked, Integer.class, name)).isOne());
+    }
+
+    /** Makes the listener send some records, whose callbacks add their numbers to the returned list. */
+    private List<Integer> recordCallbacksOf(List<Integer> numbers) {
+        List<Integer> finished = new CopyOnWriteArrayList<>();
+        script.action = body -> numbers.forEach(number -> sendWithCallback(body, () -> finished.add(number)));
+        return finished;
+    }
+
+    @Test
+    void ofASlowCommitDelayNoOtherSenderAndKeepTheirOrder() throws Exception {
+        start(KafkaTest.Plain.class, LINGER);
+        List<Integer> numbers = IntStream.range(0, 20).boxed().toList();
+        List<Integer> finished = recordCallbacksOf(numbers);
+        try (Connection obstacle = obstructCommit()) {
+            send("a");
+            awaitBlockedCommit();
+            awaitAnotherSender();
+            assertThat(finished).isEmpty();
+            obstacle.rollback();
+        }
+        eventually(() -> assertThat(finished).isEqualTo(numbers));
+    }
+
+    @ParameterizedTest
+    @ValueSource(booleans = {true, false})
+    void ofASlowCommitHaveRunWhenFlushOrCloseReturns(boolean flushes) throws Exception {
+        start(KafkaTest.Plain.class, LINGER);
+        List<Integer> finished = recordCallbacksOf(List.of(1, 2, 3));
+        Runnable wait = flushes ? template()::flush : template().getProducerFactory()::reset;
+        FutureTask<List<Integer>> finishedAtReturn = new FutureTask<>(() -> {
+            wait.run();
+            return List.copyOf(finished);
+        });
+        try (Connection obstacle = obstructCommit()) {
+            send("a");
+            awaitBlockedCommit();
+            Thread waiter = new Thread(finishedAtReturn);
+            waiter.start();
+            eventually(() -> assertThat(waiter.getStackTrace()).extracting(StackTraceElement::getMethodName)
+                    .contains("awaitQueued"));
+            obstacle.rollback();
+        }
+        assertThat(finishedAtReturn.get()).containsExactly(1, 2, 3);
     }
 
     @Test

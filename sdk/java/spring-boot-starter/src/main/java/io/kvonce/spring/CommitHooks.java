@@ -56,11 +56,10 @@ final class CommitHooks implements TransactionSynchronization {
             }
             throw e;
         }
-        finishFollowUps();
     }
 
-    /** After a failure, the mark remains until the broker has stored the dead letter. */
-    private void finishFollowUps() {
+    /** Call it after the commit. After a failure, the mark remains until the broker has stored the dead letter. */
+    void finishFollowUps() {
         if (delivery.followUpError != null) {
             throw Failure.ofFollowUp(delivery.followUpError);
         }

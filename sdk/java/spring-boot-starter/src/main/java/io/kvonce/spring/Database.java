@@ -41,7 +41,7 @@ final class Database {
                 ? new Database(found) : null;
     }
 
-    private static <T> @Nullable T unwrap(DataSource source, Class<T> type) {
+    static <T> @Nullable T unwrap(DataSource source, Class<T> type) {
         try {
             return source.isWrapperFor(type) ? source.unwrap(type) : null;
         } catch (SQLException | RuntimeException e) {

@@ -34,6 +34,7 @@ final class Listeners implements SmartLifecycle, DisposableBean {
     private static final Duration STALL = Duration.ofSeconds(15);
 
     private final Map<String, OnceListener> byConsumer = new ConcurrentSkipListMap<>();
+    private final PoolSlots poolSlots = new PoolSlots();
     private final KvonceProperties properties;
     private final InboxTables tables;
     private final ConfigurableApplicationContext context;
@@ -79,7 +80,8 @@ final class Listeners implements SmartLifecycle, DisposableBean {
         }
         method.require(ClassUtils.isPresent("org.springframework.jdbc.core.JdbcTemplate", context.getClassLoader()),
                 "SQL mode needs JDBC", "add spring-boot-starter-jdbc, or set store = CLUSTER");
-        return new SqlStore(method, consumer, tables, properties.sql().onMismatch(), context.getBeanFactory());
+        KvonceProperties.Reaction onMismatch = properties.sql().onMismatch();
+        return new SqlStore(method, consumer, tables, poolSlots, onMismatch, context.getBeanFactory());
     }
 
     /** Returns the listener of a method, if it has one. */

@@ -15,8 +15,6 @@ final class SeparateTransactions {
     private static final String CONSEQUENCE = ", so anything that it writes commits without the message's key, "
             + "and repeats after a crash or a failed attempt";
     private static final String USE_REQUIRED = "unless that is intended, use the propagation REQUIRED";
-    private static final String SIZE_THE_POOL = ". If you keep it, the connection pool must be larger than the "
-            + "number of listener threads, or they can deadlock while each waits for a second connection";
 
     private final TransactionPlan plan;
 
@@ -38,7 +36,7 @@ final class SeparateTransactions {
         }
         int propagation = wanted.getPropagationBehavior();
         if (propagation == TransactionDefinition.PROPAGATION_REQUIRES_NEW) {
-            plan.method().warnOnce(participant + " uses REQUIRES_NEW" + CONSEQUENCE, USE_REQUIRED + SIZE_THE_POOL);
+            plan.method().warnOnce(participant + " uses REQUIRES_NEW" + CONSEQUENCE, USE_REQUIRED);
         } else if (propagation == TransactionDefinition.PROPAGATION_NOT_SUPPORTED) {
             plan.method().warnOnce(participant + " uses NOT_SUPPORTED" + CONSEQUENCE, USE_REQUIRED);
         }

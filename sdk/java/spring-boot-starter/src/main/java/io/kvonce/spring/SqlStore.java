@@ -26,13 +26,15 @@ final class SqlStore implements KeyStore {
     private final OnceMethod method;
     private final String consumer;
     private final InboxTables inboxes;
+    private final PoolSlots slots;
     private final Supplier<TransactionPlan> plan;
 
-    SqlStore(OnceMethod method, String consumer, InboxTables inboxes, KvonceProperties.Reaction onMismatch,
-            ConfigurableListableBeanFactory beans) {
+    SqlStore(OnceMethod method, String consumer, InboxTables inboxes, PoolSlots slots,
+            KvonceProperties.Reaction onMismatch, ConfigurableListableBeanFactory beans) {
         this.method = method;
         this.consumer = consumer;
         this.inboxes = inboxes;
+        this.slots = slots;
         method.require(!method.once().rerunnable() && method.once().idempotencyWindow().isEmpty(),
                 "rerunnable and idempotencyWindow have no effect in SQL mode", "remove them, or set store = CLUSTER");
         TransactionAttribute definition = TransactionPlan.definition(method, beans);
@@ -74,13 +76,26 @@ final class SqlStore implements KeyStore {
     @Override
     public String apply(Message message, Delivery delivery, MethodInvocation invocation) {
         Tables tables = tables();
+        PoolSlots.Slot slot = slots.acquire(plan.get().database().target());
+        try {
+            return transact(message, tables, slot, delivery, invocation);
+        } finally {
+            slot.release();
+        }
+    }
+
+    private String transact(Message message, Tables tables, PoolSlots.Slot slot, Delivery delivery,
+            MethodInvocation invocation) {
         TransactionStatus transaction = begin();
         try {
             callerTransaction().confirmSendsOf(consumer, delivery.key);
             inboxes.checkLocation(plan.get().database().target(), holder().getConnection());
             Receipt<String> receipt = once(message, tables, transaction, delivery, invocation);
             FollowUpMark mark = mark(tables, message, delivery.position.text());
-            new CommitHooks(delivery, transaction, holder().getConnection(), mark).commit(manager());
+            CommitHooks hooks = new CommitHooks(delivery, transaction, holder().getConnection(), mark);
+            hooks.commit(manager());
+            slot.release(); // The follow-ups' sends can wait for a broker, which needs no connection.
+            hooks.finishFollowUps();
             String marked = receipt.result();
             if (marked != null && delivery.position.replaces(marked)) {
                 delivery.mark = mark(tables, message, marked);

@@ -91,7 +91,8 @@ class RedeliveryTest extends WithBroker<RabbitBroker> {
 
     @Test
     void busyConsumersStopWithoutWaitingForTheTimeout() throws Exception {
-        start(RabbitTest.Plain.class, "spring.rabbitmq.listener.simple.concurrency=2");
+        start(RabbitTest.Plain.class, "spring.rabbitmq.listener.simple.concurrency=2",
+                "spring.datasource.hikari.maximum-pool-size=3");
         var container = (SimpleMessageListenerContainer) app.getBean(RabbitListenerEndpointRegistry.class)
                 .getListenerContainers().iterator().next();
         container.setShutdownTimeout(Duration.ofHours(1).toMillis());

@@ -143,8 +143,7 @@ class SeparateTransactionsTest extends WithBroker<RabbitBroker> {
         send("a", "b");
         awaitLedger("a", "b");
         assertThat(warnings(log)).satisfiesExactly(
-                line -> assertThat(line).contains("Ledger.audit", "use the propagation REQUIRED",
-                        "pool must be larger than the number of listener threads"),
+                line -> assertThat(line).contains("Ledger.audit", "use the propagation REQUIRED"),
                 line -> assertThat(line).contains("a TransactionTemplate of bean"));
     }
 

@@ -75,6 +75,7 @@ class UnawaitedReplyTest extends WithBroker<KafkaBroker> {
     private List<String> settings() {
         return List.of("orders.topic=" + name, "orders.group=" + name, "spring.datasource.url=" + url(name),
                 "spring.kafka.producer.properties.linger.ms=100", "spring.kafka.listener.concurrency=2",
+                "spring.datasource.hikari.maximum-pool-size=3",
                 // A static member gets its partitions back without waiting for a session timeout.
                 "spring.kafka.consumer.properties.group.instance.id=worker");
     }

@@ -25,6 +25,7 @@ import { type Delivery, Digest, InboxMessage, PrivateKey } from "./inbox/message
 import { type Attempt, OnceCall } from "./inbox/once.js";
 import { PendingReports } from "./inbox/pending.js";
 import { checkSerializer, type Receipt, type Serializer, type Stored } from "./inbox/result.js";
+import type { Access } from "./store/access.js";
 import { Entry, KeyInfo } from "./store/entry.js";
 import type {
   CallOptions,
@@ -37,7 +38,7 @@ import type {
   WriteOptions,
 } from "./store/options.js";
 import { proxyNote } from "./store/proxy.js";
-import { type Access, type Limits, type Reply, type Request, VALUE_TYPE } from "./store/request.js";
+import { type Limits, type Reply, type Request, VALUE_TYPE } from "./store/request.js";
 import { Session, type SessionOptions } from "./store/session.js";
 import { tokenSource } from "./store/token.js";
 import { Transport } from "./store/transport.js";

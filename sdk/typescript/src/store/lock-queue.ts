@@ -14,11 +14,12 @@ import {
   stringify,
 } from "../core/json.js";
 import { msUntil, onAbort, settleBy, sleepUntil } from "../core/timing.js";
+import type { Access } from "./access.js";
 import { KeyInfo } from "./entry.js";
 import { now, Term } from "./lifetime.js";
 import { aborted, notApplied, type Registrar } from "./registrar.js";
 import { asKvonceError, marginMs, type Registration, Write, writeOf } from "./registration.js";
-import type { Access, Limits, Reply } from "./request.js";
+import type { Limits, Reply } from "./request.js";
 import { Watch } from "./watch.js";
 import { planWatch, type WatchOptions } from "./watch-options.js";
 

@@ -1,17 +1,7 @@
 import type { Failure, RequestKind } from "./failure.js";
-import type { TokenSource } from "./token.js";
 
 /** The part of `fetch` that the client uses. It must honor `init.signal` and `init.redirect`. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
-
-/** How to reach a cluster. */
-export interface Access {
-  origins: readonly string[];
-  token: TokenSource;
-  fetch: Fetch;
-  /** Names any proxy in the error of a call that reached no node. */
-  proxyNote: string;
-}
 
 /** A raw value with its metadata in headers. */
 export const VALUE_TYPE = "application/vnd.kvonce.value";

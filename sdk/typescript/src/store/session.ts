@@ -6,13 +6,14 @@ import { type Data, percentEncode, toBytes, toKey } from "../core/bytes.js";
 import { invalid, InvalidArgumentError, KvonceError } from "../core/errors.js";
 import { type JsonObject, stringify } from "../core/json.js";
 import { checkDuration, checkDurationOrZero, checkFields, optional, typeName } from "../core/validate.js";
+import type { Access } from "./access.js";
 import { defaultName } from "./default-name.js";
 import type { Lifetime, Lost } from "./lifetime.js";
 import { acquire, lockLost, type Place } from "./lock-queue.js";
 import type { CallOptions, IncrementOptions, PutOptions } from "./options.js";
 import { closeAll, notApplied, Registrar } from "./registrar.js";
 import { type Registration, writeOf } from "./registration.js";
-import type { Access, Limits } from "./request.js";
+import type { Limits } from "./request.js";
 import type { Transport } from "./transport.js";
 import { checkRefreshed, decodeTxnResult, encodeTxn, expecting, type Txn, type TxnResult } from "./txn.js";
 

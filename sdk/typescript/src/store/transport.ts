@@ -1,10 +1,11 @@
 // Sends requests to the cluster over HTTP.
 
 import { Limiter } from "../core/limiter.js";
+import type { Access } from "./access.js";
 import { type AttemptResult, Call } from "./call.js";
 import { Endpoints } from "./endpoints.js";
 import { FailureLog, networkFailure, responseFailure } from "./failure.js";
-import { type Access, type Fetch, type Limits, type Reply, type Request, VALUE_TYPE } from "./request.js";
+import { type Fetch, type Limits, type Reply, type Request, VALUE_TYPE } from "./request.js";
 import { sizeFailure } from "./request-size.js";
 import type { TokenSource } from "./token.js";
 

@@ -2,9 +2,10 @@
 
 import type { KvonceError } from "../core/errors.js";
 import { backOff } from "../core/timing.js";
+import type { Access } from "./access.js";
 import { Endpoints } from "./endpoints.js";
 import { type Failure, FailureLog } from "./failure.js";
-import type { Access, Limits } from "./request.js";
+import type { Limits } from "./request.js";
 
 /** How long to wait for an unavailable node that may have the history which the others have lost. */
 const HISTORY_GRACE_MS = 3000;

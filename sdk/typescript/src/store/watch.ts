@@ -2,8 +2,9 @@
 
 import { parseObject, readBoolean, readInteger, readObjects } from "../core/json.js";
 import { atTime, onAbort } from "../core/timing.js";
+import type { Access } from "./access.js";
 import { type Failure, networkFailure, noResponse, responseFailure } from "./failure.js";
-import type { Access, Limits } from "./request.js";
+import type { Limits } from "./request.js";
 import { sizeFailure } from "./request-size.js";
 import { EventParser, type ServerEvent } from "./sse.js";
 import { type ConsistentListing, type WatchBatch, WatchEvent } from "./watch-events.js";

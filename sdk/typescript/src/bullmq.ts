@@ -27,6 +27,8 @@ export interface BullJob {
   /** BullMQ 4 lacks it. */
   attemptsStarted?: number;
   failedReason?: string | undefined;
+  progress?: unknown;
+  updateProgress?(progress: number | object): Promise<void>;
   moveToDelayed(timestamp: number, token?: string): Promise<void>;
   remove(options: { removeChildren: boolean }): Promise<void>;
 }
@@ -39,6 +41,11 @@ export interface BullQueue {
 export interface BullReplayOptions extends ReplayOptions {
   /** Replays only the jobs with this name. The report does not count the others. */
   name?: string | undefined;
+}
+
+/** The mark of a delayed dead job. A sandbox can store it only as the job's progress. */
+interface DeadProgress {
+  kvonceFailedReason: string;
 }
 
 type Processor = (job: BullJob, token?: string) => Promise<Decision["status"]>;
@@ -104,10 +111,10 @@ function processorOf<C>(consumer: Consumer<C>): Processor {
   };
   return async (job, token) => {
     keepIfFailed(job);
+    // Another attempt could repeat the message's effect, because its key may have expired.
+    if (isDeadProgress(job.progress)) return failAsDead(job, token, job.progress.kvonceFailedReason, consumer.log);
     const decision = await consumer.attempt(toMessage(job)).catch(blocked);
-    if (decision.needsDeadLetter) {
-      return fail(job, token, bullError("UnrecoverableError", toFailedReason(decision.headers)), consumer.log);
-    }
+    if (decision.needsDeadLetter) return failAsDead(job, token, toFailedReason(decision.headers), consumer.log);
     if (!decision.retry) return decision.status;
     // Other processes may have made the earlier attempts.
     const delayMs = Math.max(decision.delayMs, consumer.delayMs(decision, (job.attemptsStarted ?? 1) - 1));
@@ -128,9 +135,26 @@ function keepIfFailed(job: BullJob): void {
   if (!isSandboxed(job)) job.opts.removeOnFail = false;
 }
 
+function canFailSafely(job: BullJob): boolean {
+  return job.opts.removeOnFail === false;
+}
+
+function isDeadProgress(progress: unknown): progress is DeadProgress {
+  const { kvonceFailedReason } = Object(progress) as Record<string, unknown>;
+  return typeof kvonceFailedReason === "string";
+}
+
+/** Marks a job that must stay delayed. A failed job has no mark, so that an operator can retry it. */
+async function failAsDead(job: BullJob, token: string | undefined, reason: string, log: Throttle): Promise<never> {
+  const isMarked = isDeadProgress(job.progress);
+  if (!canFailSafely(job) && !isMarked) await job.updateProgress?.({ kvonceFailedReason: reason });
+  if (canFailSafely(job) && isMarked) await job.updateProgress?.(0);
+  return fail(job, token, bullError("UnrecoverableError", reason), log);
+}
+
 /** Fails the job, unless BullMQ could then delete it. */
 function fail(job: BullJob, token: string | undefined, error: Error, log: Throttle): Promise<never> {
-  if (job.opts.removeOnFail === false) return Promise.reject(error);
+  if (canFailSafely(job)) return Promise.reject(error);
   const text =
     `the job ${JSON.stringify(job.id)} stays delayed instead of failing, because a sandboxed processor cannot keep ` +
     "BullMQ from deleting it; run the processor in the worker's process, or add jobs with removeOnFail: false";
@@ -138,7 +162,7 @@ function fail(job: BullJob, token: string | undefined, error: Error, log: Thrott
   return delay(job, token, UNSAFE_FAILURE_DELAY_MS, log);
 }
 
-/** A sandbox gets a copy of the job with only some methods, and cannot see the worker's own `removeOnFail`. */
+/** A sandbox gets a copy of the job with only some methods. It cannot see the worker's options. */
 function isSandboxed(job: object): boolean {
   return "updateProgress" in job && !("remove" in job);
 }

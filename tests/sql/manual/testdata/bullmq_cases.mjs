@@ -155,6 +155,31 @@ for (const [where, jobOptions, workerOptions] of [
   });
 }
 
+test("a dead job that a sandbox has delayed does not run when its key has expired", async (t) => {
+  const worker = startSandbox(t, {});
+  await finish({ id: "paid once", cents: 1 });
+  const conflicting = await queue.add("debit", { id: "paid once", cents: 1, sentAt: 2 });
+  const isIdle = async () => (await queue.getJobCountByTypes("waiting", "active")) === 0;
+  await until(isIdle);
+
+  await pool.query("DELETE FROM kvonce_inbox_messages WHERE message_key = 'paid once'");
+  await conflicting.promote();
+  await until(isIdle);
+  assert.deepEqual([await count("paid once"), await conflicting.getState()], [1, "delayed"]);
+
+  await worker.close();
+  const unsandboxed = new Worker(queue.name, processor({ debit: consumer }), { connection });
+  t.after(() => unsandboxed.close());
+  await conflicting.promote();
+  await until(isIdle);
+  assert.match((await queue.getJob(conflicting.id)).failedReason, /kvonce-code: CONFLICT/);
+  assert.equal(await count("paid once"), 1);
+
+  await conflicting.retry(); // An operator can still run it deliberately.
+  await until(isIdle);
+  assert.equal(await count("paid once"), 2);
+});
+
 test("a sandbox fails a dead job that has removeOnFail: false", async (t) => {
   startSandbox(t, { removeOnFail: { count: 0 } });
   const job = await finish({ cents: 6 }, "debit", { removeOnFail: false });

@@ -11,6 +11,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/sqldb"
+	"github.com/kvonce/kvonce/client/internal/sqljoin"
 	"github.com/kvonce/kvonce/client/internal/sqlrequest"
 )
 
@@ -40,7 +41,9 @@ func (x *requestRunner) Attempt(ctx context.Context, request sqlrequest.Request)
 }
 
 func (x *requestRunner) transactRequest(ctx context.Context, f func(session) error) error {
-	return x.transact(ctx, sqldb.TxOptions{Isolation: x.isolation, HasHandler: true}, func(s session) error {
+	options := sqldb.TxOptions{Isolation: x.isolation, HasHandler: true}
+	options.InHandler = sqljoin.InHandler(ctx, x.db.Pool) // A message's handler can call a router.
+	return x.transact(ctx, options, func(s session) error {
 		s.prepared = x.lastingStatements()
 		if err := s.execIfDefined("begin_request"); err != nil {
 			return err

@@ -1,9 +1,12 @@
 package integration
 
 import (
+	"bytes"
 	"context"
 	"database/sql"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -99,6 +102,23 @@ func TestInboxesAndMiddlewareOnOnePoolLeaveAConnectionTogether(t *testing.T) {
 		}
 		callers.Wait()
 		a.requireRows(2 * manyMessages)
+	})
+}
+
+func TestMessageHandlerCanPassARequestToTheMiddleware(t *testing.T) {
+	onEach(t, serverDialects, func(t *testing.T, b *bank) {
+		pool := b.poolOf(2)
+		router := middlewareOn(b.openOn(pool)).Wrap(creditAnd(respondCreated))
+		m, response := payment(0), httptest.NewRecorder()
+		err := b.openOn(pool).Apply(t.Context(), m, func(ctx context.Context) error {
+			request := httptest.NewRequestWithContext(ctx, http.MethodPost, "/credits", bytes.NewReader(m.Body))
+			request.Header.Set("Idempotency-Key", m.Key)
+			router.ServeHTTP(response, request)
+			return nil
+		})
+		require.NoError(t, err)
+		require.Equal(t, http.StatusCreated, response.Code, response.Body.String())
+		b.requireBalances(m)
 	})
 }
 

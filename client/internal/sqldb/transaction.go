@@ -58,6 +58,9 @@ type TxOptions struct {
 	// HasHandler reports that the application's code runs in the transaction. Such transactions leave
 	// one connection of a limited pool free.
 	HasHandler bool
+	// InHandler reports that a running handler on the same pool waits for the transaction, which may
+	// therefore take the free connection.
+	InHandler bool
 	// CommitsAfter, if set, reports whether the transaction is committed despite an error.
 	CommitsAfter func(error) bool
 }
@@ -69,7 +72,7 @@ var Housekeeping = TxOptions{Isolation: sql.LevelReadCommitted}
 // Transact commits if f returns nil, and rolls back otherwise. It holds one connection. The error is
 // transient if that connection broke, whatever f made of it.
 func (d DB) Transact(ctx context.Context, options TxOptions, f func(*sql.Conn, *sql.Tx) error) error {
-	if options.HasHandler {
+	if options.HasHandler && !options.InHandler {
 		release, err := d.takeSlot(ctx)
 		if err != nil {
 			return d.Wrap(err)

@@ -73,6 +73,14 @@ def test_sqlalchemy_is_rejected_before_the_handler(engine, owner, name):
     assert (consumer.attempt(kvonce.BrokerMessage(b"")).status, handled) == ("applied", [1])
 
 
+@pytest.mark.parametrize("kind", [kvonce.SqlInbox, kvonce.SqlOutbox])
+def test_sqlalchemy_is_rejected_before_another_consumers_handler_can_use_it(kind, monkeypatch):
+    monkeypatch.setattr(private, "_has_checked_sqlalchemy", False)
+    drop_member(monkeypatch, orm.Session, "_flushing")
+    with pytest.raises(kvonce.InvalidArgumentError, match=r"lacks _flushing.*use SQLAlchemy 2\.1"):
+        kind("sqlite", "payments")
+
+
 def test_a_failing_listener_does_not_disturb_the_check_of_sqlalchemy(engine, monkeypatch):
     def read_tenant(session, _):
         return session.info["tenant"]

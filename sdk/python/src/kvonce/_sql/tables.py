@@ -2,6 +2,7 @@
 
 import logging
 import re
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,6 +12,7 @@ from .._encoding import to_bytes
 from .._errors import AuthError, InvalidArgumentError, invalid
 from .async_session import AsyncSqlConnection, run_async
 from .callers_work import require_no_work
+from .private import require_sqlalchemy_members
 from .schemas import apply_names, check_schema, in_schema, other_schemas, quote
 from .session import Session, SqlAlchemyConnection, SqlConnection, describe, run_blocking
 from .watcher import start_watcher
@@ -51,6 +53,9 @@ class SqlTables(ABC):
         if not isinstance(table_prefix, str) or not re.fullmatch(r"[a-z_][a-z0-9_]{0,39}", table_prefix):
             raise invalid("table_prefix must be a lowercase SQL identifier of at most 40 characters")
         check_schema(dialect, schema)
+        # The first call may come from a consumer's handler, whose message would then fail.
+        if "sqlalchemy.orm" in sys.modules:
+            require_sqlalchemy_members()
         self._dialect = dialect
         self._prefix = table_prefix
         self._quoted_schema = quote(dialect, schema) if schema else ""

@@ -349,8 +349,9 @@ func (r *run) isFailure(status int) bool {
 	if status >= http.StatusInternalServerError || slices.Contains(transientStatuses, status) {
 		return true
 	}
-	// A provider redelivers a webhook after any error status, such as the 404 of an event that has
-	// overtaken its order. A 402 stays final, because a retry could turn a declined payment into a charge.
+	// A provider redelivers a webhook after any error status, such as the 404 of an event that
+	// has overtaken its order. A 402 stays final, because a retry could turn a declined payment
+	// into a charge.
 	return r.request.IsWebhook() && status >= http.StatusBadRequest && status != http.StatusPaymentRequired
 }
 

@@ -53,7 +53,7 @@ func Context(r *http.Request) *gin.Context {
 type chain struct {
 	c        *gin.Context
 	returned bool // false after a replay, a rejection or a panic
-	// finalStatus is set if the handlers have sent their header without a body, as AbortWithStatus does.
+	// finalStatus is set if the handlers sent their header without a body, as AbortWithStatus does.
 	finalStatus int
 }
 

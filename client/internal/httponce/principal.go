@@ -37,7 +37,8 @@ func (r *Request) IsWebhook() bool { return r.KeyFunc != nil && r.principal == "
 // rejectCaller responds to a request whose principal would let callers see each other's responses.
 func (r *Request) rejectCaller(principal string) {
 	r.Warn("Principal returned %s, which does not identify a caller; authenticate before this middleware, "+
-		"and reject anonymous requests there, or return %s.Anonymous for a public endpoint or a webhook", principal, r.Package)
+		"and reject anonymous requests there, or return %s.Anonymous for a public endpoint or a webhook",
+		principal, r.Package)
 	r.WriteRefused(Internal("the service could not identify the caller"))
 }
 

@@ -46,7 +46,7 @@ func slotsOf(pool *sql.DB) *handlerSlots {
 	return slots.(*handlerSlots)
 }
 
-// MaxHandlers returns how many handlers can have a transaction at once on a pool with a positive limit.
+// MaxHandlers returns how many handlers can have a transaction at once on a limited pool.
 func MaxHandlers(limit int) int { return max(1, limit-1) }
 
 func (s *handlerSlots) forLimit(limit int) *slotSet {
@@ -70,8 +70,8 @@ func (d DB) poolLimit() int {
 	return min(limit, driverLimit)
 }
 
-// takeSlot waits until a handler's transaction may take a connection. Call release after the connection
-// is back in the pool.
+// takeSlot waits until a handler's transaction may take a connection. Call release after the
+// connection is back in the pool.
 func (d DB) takeSlot(ctx context.Context) (release func(), err error) {
 	limit := d.poolLimit()
 	if limit < 2 { // A pool of one has no connection to spare.

@@ -66,7 +66,8 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
   /**
    * Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID. With the
    * principal `ANONYMOUS`, a 4xx status other than 402 is then a failure like a 5xx, so respond with
-   * 200 to an event that you ignore.
+   * 200 to an event that you ignore. Verify a signature in an earlier middleware, or a forged
+   * request can claim the key.
    */
   key?: ((req: Req, body: Buffer) => string | undefined) | undefined;
   /** Returns the data that a retry must repeat, instead of the request's content. */
@@ -75,7 +76,10 @@ export interface IdempotencyOptions<Req extends IncomingMessage = IncomingMessag
   required?: readonly string[] | undefined;
   /** Headers of your own that a retry must repeat. */
   deciding?: readonly string[] | undefined;
-  /** A retry may run the handler again after a crash, a status of 408, 425, 429 or 5xx, or a webhook's 4xx. */
+  /**
+   * A retry may run the handler again after a crash, a status of 408, 425, 429 or 5xx, or a
+   * webhook's 4xx.
+   */
   rerunnable?: boolean | undefined;
   /** How long a crashed instance blocks the retries of its requests. Default: 10,000. */
   leaseMs?: number | undefined;
@@ -397,8 +401,9 @@ class Exchange<Req extends IncomingMessage> {
   /** Whether the caller may retry after the status, and expect another result. */
   #isFailure(status: number): boolean {
     if (status >= 500 || TRANSIENT_STATUSES.includes(status)) return true;
-    // A provider redelivers a webhook after any error status, such as the 404 of an event that has
-    // overtaken its order. A 402 stays final, because a retry could turn a declined payment into a charge.
+    // A provider redelivers a webhook after any error status, such as the 404 of an event that
+    // has overtaken its order. A 402 stays final, because a retry could turn a declined payment
+    // into a charge.
     return this.#isWebhook && status >= 400 && status !== 402;
   }
 

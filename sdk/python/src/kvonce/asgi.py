@@ -69,7 +69,8 @@ class IdempotencyMiddleware:
             see it, without the root path. Default: all.
         key: Returns the key to use instead of the Idempotency-Key header, such as a webhook's ID.
             With the principal `ANONYMOUS`, a 4xx status other than 402 is then a failure like a 5xx,
-            so respond with 200 to an event that you ignore.
+            so respond with 200 to an event that you ignore. Verify a signature in an outer
+            middleware, or a forged request can claim the key.
         fingerprint: Returns the data that a retry must repeat, instead of the request's content.
         required: The methods that require a key.
         deciding: Headers of your own that a retry must repeat.

@@ -1,4 +1,4 @@
-// Finds the size of the pool behind a database or a transaction. Kysely and Prisma do not expose theirs.
+// Finds the size of the pool behind a database or a transaction. Kysely and Prisma hide theirs.
 
 import { property } from "./adapter.js";
 

@@ -170,8 +170,9 @@ class Run:
         """Report whether the caller may retry after the status, and expect another result."""
         if status >= 500 or status in _TRANSIENT_STATUSES:
             return True
-        # A provider redelivers a webhook after any error status, such as the 404 of an event that has
-        # overtaken its order. A 402 stays final, because a retry could turn a declined payment into a charge.
+        # A provider redelivers a webhook after any error status, such as the 404 of an event that
+        # has overtaken its order. A 402 stays final, because a retry could turn a declined payment
+        # into a charge.
         return self.is_webhook and status >= 400 and status != 402
 
     def _has_response(self) -> bool:

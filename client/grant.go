@@ -341,6 +341,20 @@ func (g *Grant) abandon(ctx context.Context, x *kvoncev1.Abandon) (inboxResponse
 	return resp, err
 }
 
+// Release ends the grant as if its lease had expired. Call it only once the work has stopped. Unlike
+// [Grant.Abandon], it keeps the idempotency window of [WithExternal] open. Without a window, the
+// message becomes uncertain and Release returns [ErrUncertain]. From feature level 9, an operator can
+// then resolve the message at once.
+//
+// A non-nil reason counts as a failure and is stored as the last error.
+func (g *Grant) Release(ctx context.Context, reason error) error {
+	if _, err := g.release(ctx, failureText(reason)); err != nil {
+		return err
+	}
+	g.end(context.Canceled)
+	return nil
+}
+
 // release ends a grant whose work may have reached the downstream system, and keeps the idempotency
 // window open.
 func (g *Grant) release(ctx context.Context, reason string) (inboxResponse, error) {

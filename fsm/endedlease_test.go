@@ -50,9 +50,10 @@ func TestDeadRecordKeepsItsLease(t *testing.T) {
 	require.Positive(t, w.recordOf(giveUp.Key).Lease)
 }
 
-func TestReportedFailureCanBeResolvedAtOnceFromLevel9(t *testing.T) {
-	for level, resolvable := range map[uint64]bool{8: false, 9: true} {
+func TestReleasedMessageCanBeResolvedAtOnceFromLevel9(t *testing.T) {
+	for _, level := range []uint64{8, 9} {
 		for _, kind := range []inbox.Kind{inbox.Abandon, inbox.Release} {
+			resolvable := level == 9 && kind == inbox.Release
 			w := worldAt(t, level)
 			begin := messageCall(inbox.Begin, "m", "x")
 			begin.External = true

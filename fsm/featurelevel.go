@@ -35,7 +35,7 @@ import (
 //	8  entities that last while a message waits for an operator; undeclared consumers that follow a
 //	   raise of the default retention; PutNext; LessOrEqual and GreaterOrEqual; the key of a failure;
 //	   Begin and Complete in batches
-//	9  leases that end when their holder finishes a message or leaves it uncertain;
+//	9  leases that end when their holder finishes a message or releases it as uncertain;
 //	   failures of PutNext without a detail
 const FeatureLevel = 9
 

@@ -124,13 +124,18 @@ func (j *job) recordFailure(grant *client.Grant, result supervise.Result) error 
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), j.app.timeout)
 	defer cancel()
+	return j.failed(result, j.endGrant(ctx, grant, result))
+}
+
+// endGrant lets the next invocation retry the run, or leaves the run to an operator.
+func (j *job) endGrant(ctx context.Context, grant *client.Grant, result supervise.Result) error {
 	reason := errors.New("the command " + result.Failure)
 	if j.mayRetry(result) {
-		reason = client.NotSent(reason)
+		return grant.Abandon(ctx, client.NotSent(reason))
 	}
-	err := grant.Abandon(ctx, reason)
-	if errors.Is(err, client.ErrUncertain) && !j.mayRetry(result) {
-		err = nil // The run is supposed to become uncertain.
+	err := grant.Release(ctx, reason)
+	if errors.Is(err, client.ErrUncertain) { // The run is supposed to become uncertain.
+		return nil
 	}
-	return j.failed(result, err)
+	return err
 }

@@ -112,10 +112,6 @@ func (s instances) failedRun(t *testing.T) {
 
 	require.ErrorIs(t, runHour(t.Context(), s[1], "failing", noon, runs.job), client.ErrUncertain)
 	require.Empty(t, runs)
-	_, err = s[1].Inbox().ResolveNotApplied(t.Context(), "failing", noonKey)
-	require.NoError(t, err)
-	require.NoError(t, runHour(t.Context(), s[1], "failing", noon, runs.job))
-	require.Equal(t, runLog{noonKey}, runs)
 }
 
 func (s instances) unsentRun(t *testing.T) {

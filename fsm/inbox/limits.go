@@ -47,7 +47,7 @@ type Limits struct {
 	TrackLeases bool
 	// DropEndedLeases enables the rules of feature level 9:
 	//   - A completed or stale record has no owner and no lease.
-	//   - A holder that leaves its message uncertain ends its lease, so that an operator can resolve
+	//   - A Release that leaves its message uncertain ends the lease, so that an operator can resolve
 	//     the message at once.
 	DropEndedLeases bool
 }

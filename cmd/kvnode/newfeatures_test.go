@@ -17,6 +17,7 @@ import (
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/consume"
+	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
 )
@@ -188,7 +189,7 @@ func TestFeaturesOfLevel8FailHarmlesslyUntilTheLevelRises(t *testing.T) {
 		r.restart(n, current, "--hold-feature-level=0")
 	}
 	r.lead(1)
-	r.awaitEqualStates(8)
+	r.awaitEqualStates(fsm.FeatureLevel)
 	for _, c := range r.callers {
 		t.Run("risen-"+c.name, func(t *testing.T) { c.callInEveryWay(t, expectation{}) })
 	}

@@ -265,8 +265,8 @@ func relationOf(r kvoncev1.Compare_Relation) (fsm.Relation, error) {
 	if r < kvoncev1.Compare_EQUAL {
 		return 0, invalid("compare.relation", "is missing")
 	}
-	if r > kvoncev1.Compare_GREATER_OR_EQUAL {
-		return 0, unknownKind("compare.relation")
+	if err := checkEnum("compare.relation", r); err != nil {
+		return 0, err
 	}
 	return fsm.Relation(r), nil // a test checks that the enum values match
 }

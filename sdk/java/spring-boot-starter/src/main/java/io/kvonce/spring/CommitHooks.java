@@ -58,7 +58,10 @@ final class CommitHooks implements TransactionSynchronization {
         }
     }
 
-    /** Call it after the commit. After a failure, the mark remains until the broker has stored the dead letter. */
+    /**
+     * Call it after the commit. After a failure, the mark remains until the broker has stored the
+     * dead letter.
+     */
     void finishFollowUps() {
         if (delivery.followUpError != null) {
             throw Failure.ofFollowUp(delivery.followUpError);

@@ -11,8 +11,8 @@ import java.util.concurrent.Executor;
 import java.util.function.Supplier;
 
 /**
- * The callbacks of one producer that wait for their transaction. A held callback delays only the later
- * ones of the same sending thread, which keeps a transaction's callbacks in order.
+ * The callbacks of one producer that wait for their transaction. A held callback delays only the
+ * later ones of the same sending thread, which keeps a transaction's callbacks in order.
  *
  * <p>Only the producer's callback thread may call these methods.
  */

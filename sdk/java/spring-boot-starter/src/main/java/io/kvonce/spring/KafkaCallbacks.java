@@ -23,9 +23,9 @@ import org.slf4j.LoggerFactory;
 import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
 
 /**
- * Runs the callbacks of one producer on one thread. Kafka runs them on its only I/O thread, where one
- * that needs a transaction's lock would stop the confirmation that this transaction waits for. They
- * keep Kafka's order, except that other senders' callbacks overtake {@link HeldCallbacks}.
+ * Runs the callbacks of one producer on one thread. Kafka runs them on its only I/O thread, where
+ * one that needs a transaction's lock would stop the confirmation that this transaction waits for.
+ * They keep Kafka's order, except that other senders' callbacks overtake {@link HeldCallbacks}.
  *
  * <p>A callback retains its record, so the queue is measured in the bytes of the records. Only
  * senders wait for room, which lets the queue exceed its capacity by the producer's own buffer.

@@ -123,7 +123,7 @@ final class KafkaSend implements Callback {
                 ? Sends.rejection("Kafka", error) : Sends.outage("Kafka", error);
     }
 
-    /** Returns a future that is unfinished while the callback would come too early for its transaction. */
+    /** Returns a future that is unfinished while the callback must wait for its transaction. */
     private CompletableFuture<?> hold() {
         CompletableFuture<Void> commit = sends == null ? HeldCallbacks.NO_HOLD : sends.callbackHold();
         if (!commit.isDone() || lingering == null) {

@@ -10,8 +10,9 @@ import org.jspecify.annotations.Nullable;
 import org.springframework.util.ClassUtils;
 
 /**
- * Keeps the listeners' transactions from taking the last connection of a HikariCP pool. If they held
- * all connections, those that need a second one, as for {@code REQUIRES_NEW}, would wait for each other.
+ * Keeps the listeners' transactions from taking the last connection of a HikariCP pool. If they
+ * held all connections, those that need a second one, as for {@code REQUIRES_NEW}, would wait for
+ * each other.
  */
 final class PoolSlots {
     private static final boolean HAS_HIKARI =
@@ -30,6 +31,10 @@ final class PoolSlots {
             this.origin = origin;
         }
 
+        private static Slot unlimited() {
+            return new Slot(null);
+        }
+
         /** Only the first call has an effect. */
         void release() {
             if (origin != null) {
@@ -39,12 +44,15 @@ final class PoolSlots {
         }
     }
 
-    /** Waits for as long as the pool would wait for a connection, and then throws a {@link Failure}. */
+    /** Throws a {@link Failure} if no slot becomes free within the pool's connection timeout. */
     Slot acquire(DataSource source) {
         HikariDataSource pool = HAS_HIKARI ? Database.unwrap(source, HikariDataSource.class) : null;
-        int size = pool == null ? 0 : pool.getMaximumPoolSize();
-        if (pool == null || size < 2) {
-            return new Slot(null);
+        if (pool == null) {
+            return Slot.unlimited();
+        }
+        int size = pool.getMaximumPoolSize();
+        if (size < 2) {
+            return Slot.unlimited();
         }
         Semaphore slots = freeSlots.computeIfAbsent(new Pool(pool, size), unused -> new Semaphore(size - 1, true));
         if (!tryAcquire(slots, pool.getConnectionTimeout())) {

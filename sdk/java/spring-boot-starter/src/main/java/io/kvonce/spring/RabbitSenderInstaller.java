@@ -67,7 +67,7 @@ final class RabbitSenderInstaller extends SenderInstaller implements SmartInitia
 
     private static final class FactoryAdvice implements MethodInterceptor {
         private final ConnectionFactory factory;
-        /** A template keeps a reply channel for each factory that it sees, so each needs a single wrapper. */
+        /** A template keeps a reply channel for each factory, so each needs a single wrapper. */
         private final Map<ConnectionFactory, ConnectionFactory> publisherWrappers = new ConcurrentHashMap<>();
 
         FactoryAdvice(ConnectionFactory factory) {

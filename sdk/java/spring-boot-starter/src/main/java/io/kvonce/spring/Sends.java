@@ -143,7 +143,7 @@ final class Sends {
         return CompletableFuture.allOf(unfinished.toArray(CompletableFuture<?>[]::new));
     }
 
-    /** Returns a future that is unfinished while a commit holds the callbacks of these sends back. */
+    /** Returns a future that is unfinished while a commit holds these sends' callbacks back. */
     CompletableFuture<Void> callbackHold() {
         for (Sends each = this; each != null; each = each.outer) {
             if (each.holdsCallbacks && !each.callbacksReleased.isDone()) {

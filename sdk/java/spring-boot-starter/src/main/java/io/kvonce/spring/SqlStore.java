@@ -94,7 +94,8 @@ final class SqlStore implements KeyStore {
             FollowUpMark mark = mark(tables, message, delivery.position.text());
             CommitHooks hooks = new CommitHooks(delivery, transaction, holder().getConnection(), mark);
             hooks.commit(manager());
-            slot.release(); // The follow-ups' sends can wait for a broker, which needs no connection.
+            // The follow-ups' sends can wait for a broker, which needs no connection.
+            slot.release();
             hooks.finishFollowUps();
             String marked = receipt.result();
             if (marked != null && delivery.position.replaces(marked)) {

@@ -106,7 +106,7 @@ class KafkaCallbacksTest extends WithKafkaReplies {
         eventually(() -> assertThat(database.queryForObject(blocked, Integer.class, name)).isOne());
     }
 
-    /** Makes the listener send some records, whose callbacks add their numbers to the returned list. */
+    /** Makes the listener send records whose callbacks add their numbers to the returned list. */
     private List<Integer> recordCallbacksOf(List<Integer> numbers) {
         List<Integer> finished = new CopyOnWriteArrayList<>();
         script.action = body -> numbers.forEach(number -> sendWithCallback(body, () -> finished.add(number)));

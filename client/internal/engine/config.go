@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime"
 	"time"
 	"unicode/utf8"
 
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
 
-	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/internal/sys/typed"
 )
 
@@ -56,39 +54,6 @@ type Config struct {
 
 // DefaultConfig returns the configuration to which a client applies its options.
 func DefaultConfig() Config { return Config{timing: defaultTiming()} }
-
-// timing holds the client's internal timeouts and backoff settings.
-type timing struct {
-	welcome    time.Duration // timeout for connecting and completing the handshake
-	stagger    time.Duration // delay before the next endpoint is tried in parallel
-	redirect   time.Duration // how long to wait for the leader if a follower can forward instead
-	silence    time.Duration // timeout for any response while requests are in flight
-	response   time.Duration // timeout for one request; above the node's own 10 s limit
-	drain      time.Duration // how long to wait for the last responses on a retired stream
-	leaderless time.Duration // how long to stay on a node that has no leader
-	check      time.Duration // interval between checks for an unresponsive node
-	probe      time.Duration // timeout for any data on a watch connection after a health check
-	reconnect  backoff.Policy
-	rejected   backoff.Policy
-	maxRetry   time.Duration // upper limit on a retry_after delay, because capacity may be freed sooner
-	// leaderSearch is the delay between attempts to reach the leader while requests are forwarded.
-	leaderSearch backoff.Policy
-	// yield waits for the process's other runnable goroutines. Tests replace it to simulate lag.
-	yield func()
-}
-
-func defaultTiming() timing {
-	return timing{
-		welcome: 2 * time.Second, stagger: staggerDelay, silence: 2 * time.Second,
-		response: 15 * time.Second, drain: time.Second, leaderless: 300 * time.Millisecond, check: 500 * time.Millisecond,
-		probe:     1500 * time.Millisecond,
-		reconnect: backoff.New(30*time.Millisecond, 500*time.Millisecond),
-		rejected:  backoff.New(10*time.Millisecond, 250*time.Millisecond),
-		maxRetry:  10 * time.Second,
-		redirect:  2 * staggerDelay, leaderSearch: backoff.New(time.Second, 30*time.Second),
-		yield: runtime.Gosched,
-	}
-}
 
 // complete fills in the defaults that depend on the options, and validates the configuration.
 func (c *Config) complete() error {

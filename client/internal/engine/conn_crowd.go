@@ -14,19 +14,6 @@ import (
 // dials no standby, and waits out an election where it is. A fleet that searched for the leader would
 // keep the nodes too busy to elect one.
 
-// crowdedHandshake is the duration from which a handshake is assumed to have waited in a queue.
-const crowdedHandshake = time.Second
-
-// crowdPatience is how long a client in a crowd stays with a node that has no leader.
-const crowdPatience = 5 * time.Second
-
-var (
-	// crowdDuration is how long a client assumes that the rest of its fleet is still starting.
-	crowdDuration = backoff.New(time.Minute, time.Minute)
-	// crowdRetries replaces the usual delays between the attempts of a rejected request.
-	crowdRetries = backoff.New(250*time.Millisecond, 2*time.Second)
-)
-
 // detectCrowd reports whether s would be the client's first session, and a node has kept the client
 // waiting for a handshake. If so, the client becomes patient.
 func (d *Driver) detectCrowd(s *session) bool {

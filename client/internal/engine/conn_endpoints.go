@@ -14,11 +14,6 @@ const (
 	maxLearned = 16
 	// smallestCluster is the fewest nodes that can fail over.
 	smallestCluster = 3
-	// hintCooldown is how long the client ignores leader hints for an address after failing to
-	// connect to it. The address that the leader advertises may be unreachable from this machine.
-	hintCooldown = time.Second
-	// watchCooldown is how long watches try a failed node last, even if it is the leader.
-	watchCooldown = 5 * time.Second
 )
 
 // endpoints is the address book. It chooses the order in which sessions and watches try the nodes.

@@ -16,9 +16,6 @@ const (
 	turnsPerHandshake = 8
 )
 
-// lagCheckInterval limits what one pause of the process adds to the wait for a dead node.
-const lagCheckInterval = 500 * time.Millisecond
-
 // lagSince returns how long work that was due at the given time has to wait for a CPU. It yields
 // first, because the scheduler runs the goroutine of a timer ahead of those that wait for the
 // network.

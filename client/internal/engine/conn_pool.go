@@ -11,15 +11,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 )
 
-const (
-	// streamsPerConn stays below a node's limit of 1,024 streams per connection.
-	streamsPerConn = 1000
-	// retryLinger is how long sessions and queries keep an unused connection for their next
-	// attempt.
-	retryLinger = 10 * time.Second
-	// connectTimeout is longer than a handshake can wait in a node's queue.
-	connectTimeout = 20 * time.Second
-)
+// streamsPerConn stays below a node's limit of 1,024 streams per connection.
+const streamsPerConn = 1000
 
 // connectParams keeps gRPC from redialing a failed connection that nobody uses. The pool replaces
 // one that is needed.

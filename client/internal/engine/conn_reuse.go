@@ -8,19 +8,6 @@ import (
 	"time"
 )
 
-// maxConnFailure is how long every attempt on an established connection may fail before it is
-// replaced. By then, its address may lead to another node.
-const maxConnFailure = 8 * time.Second
-
-// extraConnDelays paces the connections to a load balancer, where only a new one can reach another
-// node. While n connections have all failed, the next is dialed extraConnDelays[n-1] after the
-// newest. Its length limits their number.
-var extraConnDelays = [...]time.Duration{100 * time.Millisecond, 500 * time.Millisecond, 2 * time.Second, 8 * time.Second}
-
-// sameNodeDelay replaces those delays while a load balancer keeps choosing one node that responds
-// but cannot serve. That node may be isolated from a healthy cluster.
-const sameNodeDelay = 500 * time.Millisecond
-
 // failureKind is the reason why an attempt on a connection failed. Zero means that none has.
 type failureKind int
 

@@ -6,14 +6,9 @@ import (
 	"time"
 )
 
-const (
-	// staggerDelay is how long the client waits for an endpoint before it also tries the next one.
-	// RFC 8305 recommends the same delay between connection attempts to the addresses of one host.
-	staggerDelay = 250 * time.Millisecond
-	// maxFatalRounds is the number of consecutive rounds in which every endpoint must fail
-	// permanently before the client stops waiting.
-	maxFatalRounds = 2
-)
+// maxFatalRounds is the number of consecutive rounds in which every endpoint must fail
+// permanently before the client stops waiting.
+const maxFatalRounds = 2
 
 // search is one round of staggered attempts over a list of endpoints. Sessions, administrative
 // queries and backups all use it to find a node. It is never used to send a write. Only the

@@ -54,7 +54,7 @@ type session struct {
 
 // pings returns the option that closes a connection whose node no longer responds to pings.
 func pings(withoutStream bool) grpc.DialOption {
-	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second,
+	return grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: pingTimeout,
 		PermitWithoutStream: withoutStream})
 }
 

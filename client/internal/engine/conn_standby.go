@@ -3,18 +3,12 @@ package engine
 import (
 	"slices"
 	"time"
-
-	"github.com/kvonce/kvonce/internal/sys/backoff"
 )
 
 // A client with TLS keeps an unused standby connection to each of its other nodes. Otherwise a new
 // leader would have to compute the handshakes of all clients at once. In the fleet benchmark, a
 // client that only writes costs each follower about 60 KiB of live and 95 KiB of resident memory,
 // and the leader about 90 KiB and 140 to 170 KiB.
-
-// standbyDelay is the time between checks of the standby connections. It spares short-lived clients
-// from dialing, spreads a fleet's handshakes, and grows while a node is down or its port is full.
-var standbyDelay = backoff.New(16*time.Second, time.Minute)
 
 // standbyAddrs returns the addresses at which a client keeps a connection.
 func standbyAddrs(config *Config, e *endpoints) []string {

@@ -70,9 +70,6 @@ func (d *Driver) await(ctx context.Context, x *call) (*kvoncev1.Response, *Error
 	return x.response, x.err
 }
 
-// endlessCallWarning is far longer than a failover.
-const endlessCallWarning = 30 * time.Second
-
 // warnOfEndlessCall logs the error that a deadline would have returned.
 func (d *Driver) warnOfEndlessCall(x *call) {
 	d.mu.Lock()

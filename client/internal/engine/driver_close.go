@@ -5,9 +5,6 @@ import (
 	"time"
 )
 
-// maxCloseReserve is the maximum part of Close's timeout that is reserved for deregistering.
-const maxCloseReserve = time.Second
-
 // UnresolvedWrites describes the writes whose outcome was still unknown when their client closed.
 type UnresolvedWrites struct {
 	ClientID uint64

@@ -63,10 +63,6 @@ func (e *engine) checkCode(r *kvoncev1.Response) {
 	}
 }
 
-// authRetryDelay is the delay between background retries while authentication or authorization
-// fails.
-const authRetryDelay = time.Second
-
 // awaitToken makes an authentication or authorization failure retryable if an earlier attempt of
 // the request was lost. A retry with a new token or more permissions can still determine whether
 // the request ran.

@@ -24,9 +24,6 @@ const (
 	minDownloadBytes = 512
 	// maxSlowdowns limits how often a stream halves minBandwidth.
 	maxSlowdowns = 3
-	// minSpeedSample is the shortest expected transfer that, by ending early, shows a link to be
-	// fast.
-	minSpeedSample = 250 * time.Millisecond
 )
 
 // stream is the engine's state for one gRPC stream, including the attempts in flight on it.
@@ -209,12 +206,6 @@ func (s *stream) noteReceived(bytes uint64, now time.Time) {
 	s.checkedAt = now
 }
 
-const (
-	// probeDelay leaves most of the allowed silence for the probe's round trip.
-	probeDelay    = 250 * time.Millisecond
-	probeInterval = time.Second
-)
-
 // probeDue returns the time for the next probe, or the zero time if no write is pending. A probe is
 // an early keepalive that tells a busy node from a dead one: it overtakes queued writes and large
 // responses, but succeeds only if it is forwarded and committed.
@@ -296,9 +287,6 @@ func (s *stream) uploadPause() time.Duration {
 	}
 	return time.Duration(min(s.bytes, largest)) * time.Second / minBandwidth
 }
-
-// minPatience is the shortest silence after which a client tries another node.
-const minPatience = time.Second
 
 // nodesPerTTL is the number of silent nodes that a client can wait for within its TTL. Waiting for
 // only that fraction leaves time to reach the leader through another node.

@@ -8,10 +8,6 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// journalTTL is the default TTL of a client with a journal. The cluster's default suits clients that
-// never return, whereas this one needs its responses after a restart.
-const journalTTL = 24 * time.Hour
-
 // usesJournalTTL reports whether the client, rather than its caller or the cluster, chooses the TTL.
 func (c *Config) usesJournalTTL() bool { return c.Journal != "" && c.TTL == 0 }
 

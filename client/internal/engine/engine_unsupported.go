@@ -1,13 +1,8 @@
 package engine
 
 import (
-	"time"
-
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-// upgradeRetryDelay is the delay between cancellations that a node is too old to read.
-const upgradeRetryDelay = time.Second
 
 // cancelUnsupported handles an unknown command in a labeled write whose earlier attempt was lost.
 // Only a cancellation can then prove that the write never runs. Ending the call instead would leave

@@ -8,7 +8,6 @@ import (
 	"iter"
 	"math"
 	"slices"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -18,9 +17,6 @@ import (
 	wirecodes "github.com/kvonce/kvonce/internal/wire/codes"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
-
-// queryTimeout is the timeout for querying one node when there are other nodes to try.
-const queryTimeout = 2 * time.Second
 
 // query sends a request of the Cluster service to one node.
 func query[R any](

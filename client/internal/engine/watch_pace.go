@@ -14,11 +14,6 @@ const (
 	maxWatchSearches = 256
 	// maxHolderSearches is lower, because the watches of held locks compete with their renewals.
 	maxHolderSearches = 16
-	// maxHolderPause limits the mean delay of a held lock's watch, which is otherwise one TTL.
-	maxHolderPause = 10 * time.Second
-	// failedSearchPause is how long a failed search keeps its slot. It bounds the rate of attempts
-	// during an outage, however many watches the client has.
-	failedSearchPause = 250 * time.Millisecond
 )
 
 // waitToSearch sleeps before a watch's next search for a node, which may repeat a failed one.

@@ -3,7 +3,6 @@ package engine
 import (
 	"errors"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -12,15 +11,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-const (
-	// watchWindow bounds the bytes that a slow consumer leaves buffered in this process.
-	watchWindow = 1 << 20
-	// watchLinger is how long an unused connection stays open for the next watch.
-	watchLinger = time.Minute
-	// watchRedial is how old a failed connection must be before it is replaced. It prevents
-	// thousands of watches from each dialing a node that is down.
-	watchRedial = 100 * time.Millisecond
-)
+// watchWindow bounds the bytes that a slow consumer leaves buffered in this process.
+const watchWindow = 1 << 20
 
 // watchPool holds what the watches of one client share: connections, and what they have learned
 // about restored clusters.

@@ -44,7 +44,7 @@ func (c *Consumer) ProcessBatch(ctx context.Context, items []BatchItem) []BatchR
 		txn, err := item.Txn.message("process")
 		err = cmp.Or(err, checkKey("process", &item.Message))
 		e := batchEntry{&item.Message, &results[i], &kvoncev1.BatchMessage{MessageKey: []byte(item.Message.Key),
-			Process: c.processOf(&item.Message, txn, record{result: item.Result, failed: item.RecordFailed})}}
+			Process: processOf(&item.Message, txn, record{result: item.Result, failed: item.RecordFailed})}}
 		if err != nil || !size.add(c.name, e.pb) {
 			b.process(ctx, pending)
 			pending, size = nil, batchSize{}
@@ -153,7 +153,7 @@ func (b *batch) conclude(ctx context.Context, e batchEntry, resp inboxResponse, 
 	err := b.consumer.conclude("process", e.message, &resp, failure, b.start)
 	if m := e.message; resp.wantsPayload(m) { // One round trip after another could outlast the deadline.
 		limit := resp.payloadLimit()
-		b.attaching.Go(func() { b.consumer.attach(ctx, m, limit) })
+		b.attaching.Go(func() { b.consumer.direct.attach(ctx, m, limit) })
 	}
 	b.setResult(e, BatchResult{resp.receipt(), err})
 }

@@ -22,7 +22,7 @@ func gatherMessages(b *combiner, messages int) (g *group, waited time.Duration) 
 
 func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newFakeCluster(t, 1).open().Consumer("c").forRun().combiners.process
+		b := newFakeCluster(t, 1).open().Consumer("c").newRunWorker().combiners.process
 		first, waited := gatherMessages(b, 3)
 		require.Zero(t, waited, "an idle consumer")
 		second, waited := gatherMessages(b, 1)
@@ -37,7 +37,7 @@ func TestCombinerWaitsOnlyWhileMoreMessagesAreInFlight(t *testing.T) {
 
 func TestCombinerDoesNotWaitForADistantCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newFakeCluster(t, 1).open().Consumer("c").forRun().combiners.process
+		b := newFakeCluster(t, 1).open().Consumer("c").newRunWorker().combiners.process
 		gatherMessages(b, 10) // stays in flight
 		for _, step := range []struct{ roundTrip, wantWait time.Duration }{
 			{2 * maxLinger, maxLinger}, // The distance is not known yet.
@@ -55,7 +55,7 @@ func TestCombinerDoesNotWaitForADistantCluster(t *testing.T) {
 
 func TestFailedRequestDoesNotMakeADistantClusterLookNear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newFakeCluster(t, 1).open().Consumer("c").forRun().combiners.process
+		b := newFakeCluster(t, 1).open().Consumer("c").newRunWorker().combiners.process
 		gatherMessages(b, 10) // stays in flight
 		g, _ := gatherMessages(b, 1)
 		time.Sleep(2 * maxLinger)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/engine"
-	"github.com/kvonce/kvonce/client/internal/grace"
 	"github.com/kvonce/kvonce/internal/sys/backoff"
 	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
@@ -26,23 +25,12 @@ import (
 type Consumer struct {
 	client *Client
 	name   string
-	// explicitLease is set by WithLease and WithExternal. The handler then gets its grant, and must
-	// stop when the lease ends. leaseless is set by WithoutLease. With neither, a handler runs
-	// under the default lease, which it does not see.
-	explicitLease, leaseless bool
-	// renews reports that a lease is extended while its handler runs.
-	renews bool
-	// external is set by WithExternal.
-	external                 bool
-	lease, idempotencyWindow uint64 // in milliseconds
+	mode   mode
 	// maxAttempts is 0 if there is no limit. maxAttemptsSet distinguishes an explicit 0 from the
 	// default.
 	maxAttempts    uint64
 	maxAttemptsSet bool
 	backoff        backoff.Policy
-	// inRun is set when the consumer is used by Run, which retries messages within the
-	// worker instead of returning them to the broker.
-	inRun bool
 	// invalid is the first error from an invalid option, or nil. If it is set, no message can be
 	// started.
 	invalid error
@@ -50,14 +38,9 @@ type Consumer struct {
 	operatorHolds *holds
 	staleLog      *logthrottle.Counter
 	observe       func(Decision) // set by WithObserver, or nil
-	combiners     combiners
-	calls         *clusterCalls // nil unless inRun is set
-	grace         *grace.Shared // nil except in Run
-
-	privateKeys   bool // set by WithPrivateKeys
-	sequenceUnset bool // set only in a task's own copy; see newTask
-	// entitiesTakeTurns is set only in the copy for a default lease; see awaitEntityTurn.
-	entitiesTakeTurns bool
+	privateKeys   bool           // set by WithPrivateKeys
+	// direct sends the calls of every method except Run and Replay.
+	direct *worker
 
 	warnOfUnorderedGet, warnOfUnguardedPut, warnOfLostRaces, warnOfMissingLease func() // each logs at most once
 }
@@ -79,7 +62,7 @@ func (c *Client) Consumer(name string, options ...ConsumerOption) *Consumer {
 	for _, o := range options {
 		o(consumer)
 	}
-	consumer.combiners = newCombiners(consumer)
+	consumer.direct = consumer.newDirectWorker()
 	return consumer
 }
 
@@ -98,13 +81,17 @@ func (c *Consumer) Process(ctx context.Context, m Message, t *Txn, options ...Re
 	if err = cmp.Or(err, checkKey("process", &m)); err != nil {
 		return Receipt{}, err
 	}
-	process := c.processOf(&m, txn, recordOf(options))
-	resp, err := c.callCombined(ctx, c.combiners.process, &m, &kvoncev1.BatchMessage{Process: process})
+	resp, err := c.direct.process(ctx, &m, processOf(&m, txn, recordOf(options)))
 	return resp.receipt(), err
 }
 
-func (c *Consumer) processOf(m *Message, txn *kvoncev1.Txn, r record) *kvoncev1.Process {
-	return &kvoncev1.Process{Delivery: c.deliveryOf(m), Txn: txn, Result: r.result, RecordFailed: r.failed,
+func (w *worker) process(ctx context.Context, m *Message, call *kvoncev1.Process) (inboxResponse, error) {
+	const takesTurns = false
+	return w.callCombined(ctx, w.combiners.process, m, takesTurns, &kvoncev1.BatchMessage{Process: call})
+}
+
+func processOf(m *Message, txn *kvoncev1.Txn, r record) *kvoncev1.Process {
+	return &kvoncev1.Process{Delivery: deliveryOf(m), Txn: txn, Result: r.result, RecordFailed: r.failed,
 		ElseBranch: r.elseBranch}
 }
 
@@ -133,23 +120,23 @@ func RecordResult(result []byte) RecordOption { return func(r *record) { r.resul
 func RecordFailed() RecordOption { return func(r *record) { r.failed = true } }
 
 // call sends an inbox call for a message, and reports the result to the log and the observer.
-func (c *Consumer) call(ctx context.Context, op string, m *Message, k *kvoncev1.InboxCall) (inboxResponse, error) {
-	return c.callWith(ctx, op, m, func() (inboxResponse, *Error) {
-		return c.submit(ctx, c.newCommand(op, []byte(m.Key), k), nil)
+func (w *worker) call(ctx context.Context, op string, m *Message, k *kvoncev1.InboxCall) (inboxResponse, error) {
+	return w.callWith(ctx, op, m, func() (inboxResponse, *Error) {
+		return w.submit(ctx, w.newCommand(op, []byte(m.Key), k), nil)
 	})
 }
 
 // callWith is like call, but uses the given function to send the request.
-func (c *Consumer) callWith(
+func (w *worker) callWith(
 	ctx context.Context, op string, m *Message, send func() (inboxResponse, *Error),
 ) (inboxResponse, error) {
 	start := time.Now()
-	c.calls.begin()
+	w.calls.begin()
 	resp, failure := send()
-	c.calls.end(ctx.Err() == nil)
-	err := c.conclude(op, m, &resp, failure, start)
+	w.calls.end(ctx.Err() == nil)
+	err := w.conclude(op, m, &resp, failure, start)
 	if resp.wantsPayload(m) {
-		c.attach(ctx, m, resp.payloadLimit())
+		w.attach(ctx, m, resp.payloadLimit())
 	}
 	return resp, err
 }
@@ -189,11 +176,11 @@ func (c *Consumer) logStale(m *Message, sameSequence bool) {
 
 // attach adds a prefix of the message body to a new dead letter. A failure is only logged, because
 // the dead letter still records the fingerprints of this message and of the original.
-func (c *Consumer) attach(ctx context.Context, m *Message, limit int) {
-	_, err := c.call(ctx, "attach", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Attach{Attach: &kvoncev1.Attach{
+func (w *worker) attach(ctx context.Context, m *Message, limit int) {
+	_, err := w.call(ctx, "attach", m, &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Attach{Attach: &kvoncev1.Attach{
 		Fingerprint: fingerprintOf(m), Payload: payloadOf(m, limit), PayloadBytes: uint64(len(m.Body))}}})
 	if err != nil {
-		c.logger().Warn("failed to attach the payload to a dead letter", c.logArgs(m, "err", err)...)
+		w.logger().Warn("failed to attach the payload to a dead letter", w.logArgs(m, "err", err)...)
 	}
 }
 

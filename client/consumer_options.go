@@ -25,8 +25,8 @@ type ConsumerOption func(*Consumer)
 // a lease expires; for side effects, use [WithExternal].
 func WithLease(d time.Duration) ConsumerOption {
 	return func(c *Consumer) {
-		c.explicitLease = true
-		c.lease, c.invalid = c.milliseconds("lease", d)
+		c.mode.choose(visibleLease)
+		c.mode.leaseMs, c.invalid = c.milliseconds("lease", d)
 	}
 }
 
@@ -37,12 +37,12 @@ func WithLease(d time.Duration) ConsumerOption {
 //
 // Such a worker learns of an operator's pause or stop only when the cluster rejects a result. It
 // discards that result, and the handler runs again once the message may proceed.
-func WithoutLease() ConsumerOption { return func(c *Consumer) { c.leaseless = true } }
+func WithoutLease() ConsumerOption { return func(c *Consumer) { c.mode.choose(noLease) } }
 
 // WithExtension makes [Consumer.Handle] renew the lease of [WithLease] or [WithExternal] until the
 // handler returns or its context is done. The default lease, and every lease of [Consumer.Run], is
 // always renewed.
-func WithExtension() ConsumerOption { return func(c *Consumer) { c.renews = true } }
+func WithExtension() ConsumerOption { return func(c *Consumer) { c.mode.extends = true } }
 
 // WithExternal declares that the work has external side effects, and implies a lease. window is the
 // idempotency window: how long the downstream system retains idempotency keys. Send
@@ -58,8 +58,8 @@ func WithExtension() ConsumerOption { return func(c *Consumer) { c.renews = true
 // fails.
 func WithExternal(window time.Duration) ConsumerOption {
 	return func(c *Consumer) {
-		c.explicitLease, c.external = true, true
-		c.idempotencyWindow, c.invalid = c.milliseconds("idempotency window (WithExternal)", window)
+		c.mode.choose(externalLease)
+		c.mode.windowMs, c.invalid = c.milliseconds("idempotency window (WithExternal)", window)
 	}
 }
 

@@ -24,17 +24,17 @@ func (c *Consumer) Replay(
 	if source == nil || h == nil {
 		return ReplayReport{}, invalidOption("run", "the source and the handler must not be nil")
 	}
-	consumer := c.forRun()
-	defer consumer.calls.warnOfOutages(consumer.logger())()
-	return consume.Replay(ctx, consumer.replayStore(h), source, options...)
+	w := c.newRunWorker()
+	defer w.calls.warnOfOutages(c.logger())()
+	return consume.Replay(ctx, w.replayStore(h), source, options...)
 }
 
-func (c *Consumer) replayStore(h Handler) consume.Store {
-	s := c.store(h)
+func (w *worker) replayStore(h Handler) consume.Store {
+	s := w.store(h)
 	var retention time.Duration
 	s.Check = func(ctx context.Context) (err error) {
-		if err = c.preflight(ctx); err == nil {
-			retention, err = c.retention(ctx)
+		if err = w.preflight(ctx); err == nil {
+			retention, err = w.retention(ctx)
 		}
 		return err
 	}
@@ -44,11 +44,11 @@ func (c *Consumer) replayStore(h Handler) consume.Store {
 		}
 		// An older message is safe only if it still has a record or a retried dead letter. A
 		// completed record must not be able to expire before the attempt.
-		c.calls.begin()
-		defer func() { c.calls.end(ctx.Err() == nil) }()
-		r, err := c.client.Inbox().Message(ctx, c.name, m.Key)
+		w.calls.begin()
+		defer func() { w.calls.end(ctx.Err() == nil) }()
+		r, err := w.client.Inbox().Message(ctx, w.name, m.Key)
 		if errors.Is(err, ErrNotFound) || r.State == MessageUnrecorded {
-			return c.wasRetried(ctx, &m)
+			return w.wasRetried(ctx, &m)
 		}
 		return r.State != MessageCompleted || r.Age < retention/2, err
 	}
@@ -67,16 +67,16 @@ func (c *Consumer) wasRetried(ctx context.Context, m *Message) (bool, error) {
 }
 
 // retention returns how long the cluster retains this consumer's keys.
-func (c *Consumer) retention(ctx context.Context) (time.Duration, error) {
-	c.calls.begin()
-	consumer, err := c.client.Inbox().Consumer(ctx, c.name)
-	c.calls.end(ctx.Err() == nil)
+func (w *worker) retention(ctx context.Context) (time.Duration, error) {
+	w.calls.begin()
+	consumer, err := w.client.Inbox().Consumer(ctx, w.name)
+	w.calls.end(ctx.Err() == nil)
 	if !errors.Is(err, ErrNotFound) {
 		return consumer.Retention, err
 	}
-	settings, err := c.client.Settings(ctx)
+	settings, err := w.client.Settings(ctx)
 	if err != nil {
-		return 0, fmt.Errorf("replay: consumer %q is unknown, and the default retention is not readable: %w", c.name, err)
+		return 0, fmt.Errorf("replay: consumer %q is unknown, and the default retention is not readable: %w", w.name, err)
 	}
 	return between(0, settingValues(settings)["inbox_retention_ms"]), nil
 }

@@ -31,7 +31,7 @@ func (c *Consumer) validate(op string) error {
 	case c.name == "" || len(c.name) > inboxlimits.ConsumerBytes:
 		return invalidOption(op, fmt.Sprintf("the consumer name has %d bytes; it must have 1 to %d",
 			len(c.name), inboxlimits.ConsumerBytes))
-	case max(c.lease, c.idempotencyWindow) > inboxlimits.DurationMs:
+	case max(c.mode.leaseMs, c.mode.windowMs) > inboxlimits.DurationMs:
 		return invalidOption(op, "WithLease and WithExternal accept at most 100 years")
 	}
 	return nil
@@ -52,7 +52,7 @@ func (c *Consumer) preflight(ctx context.Context) error {
 	case actionFor(err) == actionStop:
 		return err
 	}
-	if c.lease == 0 && c.idempotencyWindow == 0 {
+	if c.mode.leaseMs == 0 && c.mode.windowMs == 0 {
 		return nil
 	}
 	settings, err := c.client.Settings(ctx)
@@ -72,28 +72,28 @@ func settingValues(settings []*kvoncev1.SettingInfo) map[string]uint64 {
 
 func (c *Consumer) checkSettings(settings []*kvoncev1.SettingInfo) error {
 	values := settingValues(settings)
-	if limit, ok := values["inbox_lease_max_ms"]; ok && c.lease > limit {
+	if limit, ok := values["inbox_lease_max_ms"]; ok && c.mode.leaseMs > limit {
 		return invalidOption("run", c.leaseTooLong(limit))
 	}
-	lease, skew := cmp.Or(c.lease, values["inbox_lease_ms"]), values["max_clock_skew_ms"]
+	lease, skew := cmp.Or(c.mode.leaseMs, values["inbox_lease_ms"]), values["max_clock_skew_ms"]
 	minimum := slices.Max(inboxlimits.WindowMinimums(lease, skew))
-	if c.idempotencyWindow > 0 && c.idempotencyWindow < minimum {
+	if c.mode.windowMs > 0 && c.mode.windowMs < minimum {
 		return invalidOption("run", fmt.Sprintf("WithExternal(%v) is too short: the lease and max_clock_skew_ms require %v",
-			between(0, c.idempotencyWindow), between(0, minimum)))
+			between(0, c.mode.windowMs), between(0, minimum)))
 	}
 	return nil
 }
 
 func (c *Consumer) leaseTooLong(limitMs uint64) string {
 	return fmt.Sprintf("the lease of %v exceeds inbox_lease_max_ms (%v); renew a shorter lease or raise the setting",
-		between(0, c.lease), between(0, limitMs))
+		between(0, c.mode.leaseMs), between(0, limitMs))
 }
 
 // explainLimit adds the name of the relevant setting to the error if Begin failed because the lease
 // is too long.
 func (c *Consumer) explainLimit(err error) error {
 	e, ok := errors.AsType[*Error](err)
-	if !ok || e.Code != convert.Code(kvoncev1.Code_INVALID_COMMAND) || e.Limit == 0 || c.lease <= e.Limit {
+	if !ok || e.Code != convert.Code(kvoncev1.Code_INVALID_COMMAND) || e.Limit == 0 || c.mode.leaseMs <= e.Limit {
 		return err
 	}
 	explained := *e

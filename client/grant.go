@@ -25,9 +25,10 @@ var ErrLeaseOver = codes.Sentinel("ErrLeaseOver", "lease expired")
 // and calls on this grant then fail with [ErrFenced]. The cluster uses the fencing token, never a
 // worker's clock, to decide which worker holds the message. A Grant is safe for concurrent use.
 type Grant struct {
-	consumer *Consumer
-	message  Message
-	lease    time.Duration
+	worker  *worker
+	message Message
+	terms   leaseTerms
+	lease   time.Duration // what was left of the lease when it was granted
 
 	fence, attempt uint64
 	key            string
@@ -60,27 +61,25 @@ func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, erro
 	if err := checkKey("begin", &m); err != nil {
 		return nil, nil, err
 	}
-	return c.acquire(ctx, m, false)
+	return c.direct.acquire(ctx, m, leaseTerms{leaseMs: c.mode.leaseMs})
 }
 
-// acquire implements Begin. With alone, the worker declares that no other handler is active, so that
-// the cluster can attribute a crash to this message.
-func (c *Consumer) acquire(ctx context.Context, m Message, alone bool) (*Grant, *Receipt, error) {
+// acquire implements Begin.
+func (w *worker) acquire(ctx context.Context, m Message, terms leaseTerms) (*Grant, *Receipt, error) {
 	for {
-		resp, err := c.begin(ctx, &m, alone)
+		resp, err := w.begin(ctx, &m, terms)
 		if err != nil {
-			return nil, nil, c.explainLimit(err)
+			return nil, nil, w.explainLimit(err)
 		}
 		if resp.result().GetStatus() != kvoncev1.InboxResult_GRANTED {
 			r := resp.receipt()
 			return nil, &r, nil
 		}
-		end := resp.Sent.Add(resp.leaseRemaining())
-		g := c.grant(ctx, &m, &resp, end)
-		if time.Now().Before(end) {
+		g := w.grant(ctx, &m, terms, &resp)
+		if g.remaining() > 0 {
 			return g, nil, nil
 		}
-		c.logger().Warn("lease expired before the grant arrived; retrying", c.logArgs(&m, "lease", resp.leaseRemaining())...)
+		w.logger().Warn("lease expired before the grant arrived; retrying", w.logArgs(&m, "lease", resp.leaseRemaining())...)
 		// If this call fails, the next Begin call reports the message's state.
 		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true})
 	}
@@ -88,27 +87,31 @@ func (c *Consumer) acquire(ctx context.Context, m Message, alone bool) (*Grant, 
 
 // begin sends one Begin call. All of its retries carry the same random owner ID, so they receive
 // the same grant.
-func (c *Consumer) begin(ctx context.Context, m *Message, alone bool) (inboxResponse, error) {
-	if c.invalid != nil { // a configuration error: the message must be redelivered
-		return inboxResponse{}, invalidOption("begin", c.invalid.Error())
+func (w *worker) begin(ctx context.Context, m *Message, terms leaseTerms) (inboxResponse, error) {
+	if w.invalid != nil { // a configuration error: the message must be redelivered
+		return inboxResponse{}, invalidOption("begin", w.invalid.Error())
 	}
 	owner := make([]byte, ownerBytes)
 	_, _ = rand.Read(owner) // documented never to fail
 	// SpanMs is the protocol's name for the idempotency window.
-	begin := &kvoncev1.Begin{Delivery: c.deliveryOf(m), Owner: owner, LeaseMs: c.lease,
-		External: c.external, SpanMs: c.idempotencyWindow, Alone: alone}
-	return c.callCombined(ctx, c.combiners.begin, m, &kvoncev1.BatchMessage{Begin: begin})
+	begin := &kvoncev1.Begin{Delivery: deliveryOf(m), Owner: owner, LeaseMs: terms.leaseMs,
+		External: w.mode.isExternal(), SpanMs: w.mode.windowMs, Alone: terms.alone}
+	begin.Delivery.SequenceUnset = terms.sequenceUnset
+	return w.callCombined(ctx, w.combiners.begin, m, terms.takesTurns, &kvoncev1.BatchMessage{Begin: begin})
 }
 
 // grant builds a Grant from a Begin response. The lease is measured on the local monotonic clock,
 // from the first attempt's send time. Cluster time never runs faster than that clock, so the lease
 // expires locally no later than it does in the cluster.
-func (c *Consumer) grant(ctx context.Context, m *Message, resp *inboxResponse, end time.Time) *Grant {
+func (w *worker) grant(ctx context.Context, m *Message, terms leaseTerms, resp *inboxResponse) *Grant {
 	i := resp.result()
-	return &Grant{consumer: c, message: *m, lease: resp.leaseRemaining(), fence: i.GetFence(), attempt: i.GetAttempts(), key: i.GetDownstreamKey(),
+	return &Grant{
+		worker: w, message: *m, terms: terms, parent: ctx,
+		lease: resp.leaseRemaining(), deadline: resp.Sent.Add(resp.leaseRemaining()),
+		fence: i.GetFence(), attempt: i.GetAttempts(), key: i.GetDownstreamKey(), payloadLimit: resp.payloadLimit(),
 		maybeSent: i.GetMaybeSent(), failures: i.GetFailures(),
-		history:      consume.History{Lost: i.GetLostGrants(), Crashes: i.GetCrashes()},
-		payloadLimit: resp.payloadLimit(), parent: ctx, deadline: end}
+		history: consume.History{Lost: i.GetLostGrants(), Crashes: i.GetCrashes()},
+	}
 }
 
 // Context returns a context that is cancelled when the lease expires (with cause [ErrLeaseOver]) or
@@ -168,7 +171,7 @@ func (g *Grant) MaybeSent() bool { return g.maybeSent }
 // revive a grant whose context is done.
 func (g *Grant) Extend(ctx context.Context) error {
 	resp, err := g.call(ctx, "extend", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Extend{Extend: &kvoncev1.Extend{
-		Fence: g.fence, LeaseMs: g.consumer.lease}}})
+		Fence: g.fence, LeaseMs: g.terms.leaseMs}}})
 	if err != nil {
 		return err
 	}
@@ -179,9 +182,9 @@ func (g *Grant) Extend(ctx context.Context) error {
 }
 
 // keepAlive renews the lease in the background until stop is called. It does nothing unless the
-// consumer has lease extension enabled.
+// grant's terms say so.
 func (g *Grant) keepAlive() (stop func()) {
-	if !g.consumer.renews {
+	if !g.terms.renews {
 		return func() {}
 	}
 	wanted, cancel := context.WithCancel(context.Background())
@@ -282,10 +285,10 @@ func (g *Grant) Complete(ctx context.Context, t *Txn, options ...RecordOption) (
 }
 
 func (g *Grant) complete(ctx context.Context, txn *kvoncev1.Txn, r record) (inboxResponse, error) {
-	c := g.consumer
 	complete := &kvoncev1.Complete{Fence: g.fence, Txn: txn, Result: r.result, RecordFailed: r.failed,
-		ElseBranch: r.elseBranch, SequenceUnset: c.sequenceUnset}
-	resp, err := c.callCombined(ctx, c.combiners.complete, &g.message, &kvoncev1.BatchMessage{Complete: complete})
+		ElseBranch: r.elseBranch, SequenceUnset: g.terms.sequenceUnset}
+	call := &kvoncev1.BatchMessage{Complete: complete}
+	resp, err := g.worker.callCombined(ctx, g.worker.combiners.complete, &g.message, g.terms.takesTurns, call)
 	if err == nil {
 		g.end(context.Canceled)
 	} else {
@@ -364,7 +367,7 @@ func (g *Grant) release(ctx context.Context, reason string) (inboxResponse, erro
 
 // call sends an inbox call for the grant's message.
 func (g *Grant) call(ctx context.Context, op string, k *kvoncev1.InboxCall) (inboxResponse, error) {
-	resp, err := g.consumer.call(ctx, op, &g.message, k)
+	resp, err := g.worker.call(ctx, op, &g.message, k)
 	g.endIfLost(err)
 	return resp, err
 }

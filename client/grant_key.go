@@ -10,7 +10,7 @@ func (g *Grant) IdempotencyKey() string {
 		panic("an idempotency key requires a consumer with the WithExternal or WithLease option")
 	}
 	if g.key == "" { // The cluster sends the key only for external work.
-		return downstream.Key(downstream.UserScope, g.consumer.name, g.message.Key)
+		return downstream.Key(downstream.UserScope, g.worker.name, g.message.Key)
 	}
 	return g.key
 }

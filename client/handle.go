@@ -50,7 +50,7 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 // The return values are the same as for [Consumer.Process]. An error from h is wrapped in an
 // [*Error].
 func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, error) {
-	d := c.newTask(m).handle(ctx, h)
+	d := c.direct.newTask(m).handle(ctx, h)
 	if d.action == actionStop && !errors.Is(d.err, ErrClosed) {
 		c.client.config.Log.Error("consumer is misconfigured; the message was not consumed",
 			c.logArgs(&m, "consumer", c.name, "err", d.err)...)
@@ -68,14 +68,14 @@ func (c *Consumer) Handle(ctx context.Context, m Message, h Handler) (Receipt, e
 // worker has the default lease. If it returned instead, the caller's next message would overtake this
 // one after a crash, and could make it stale.
 func (t *task) handle(ctx context.Context, h Handler) disposition {
-	if err := t.consumer.validate("handle"); err != nil {
+	if err := t.worker.validate("handle"); err != nil {
 		return t.dispose(Receipt{}, err)
 	}
 	defer t.awaitEntityTurn(ctx)()
 	d := t.attemptUntilCurrent(ctx, h)
 	waitingSince := time.Now()
 	for polls := 0; t.waitsForHolder(d.err) && time.Since(waitingSince) < maxWaitForHolder; polls++ {
-		t.consumer.client.driver.Sleep(ctx, holderBackoff.Delay(polls))
+		t.worker.client.driver.Sleep(ctx, holderBackoff.Delay(polls))
 		if ctx.Err() != nil {
 			break
 		}
@@ -88,7 +88,7 @@ func (t *task) handle(ctx context.Context, h Handler) disposition {
 func (t *task) attemptUntilCurrent(ctx context.Context, h Handler) disposition {
 	d := t.attempt(ctx, h)
 	for d.rerun {
-		t.consumer.client.driver.Sleep(ctx, d.delay)
+		t.worker.client.driver.Sleep(ctx, d.delay)
 		d = t.attempt(ctx, h)
 	}
 	return d
@@ -97,7 +97,7 @@ func (t *task) attemptUntilCurrent(ctx context.Context, h Handler) disposition {
 // waitsForHolder reports whether err means that another worker has taken the message, and that a
 // crash of that worker would block it no longer than a default lease.
 func (t *task) waitsForHolder(err error) bool {
-	if err == nil || t.consumer.explicitLease {
+	if err == nil || t.worker.mode.showsLease() {
 		return false
 	}
 	e, ok := errors.AsType[*Error](err)

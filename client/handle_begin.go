@@ -4,27 +4,59 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
 )
 
-// defaultLease is short, so that a worker's crash does not block a message for long.
-const defaultLease = 5 * time.Second
+// acquire obtains a grant, if the attempt needs one. It returns a disposition instead if the handler
+// must not start, as for a duplicate.
+func (t *task) acquire(ctx context.Context) (*Grant, *disposition) {
+	start := attemptStart{
+		held:      t.worker.operatorHolds.covers(t.message.Key),
+		hasResult: t.unrecorded != nil,
+		tracked:   t.worker.mode.kind == noLease && t.supervisor != nil && t.supervisor.Tracked(),
+	}
+	if !t.worker.mode.needsGrant(start) {
+		return nil, nil
+	}
+	t.unrecorded = nil
+	g, done, err := t.begin(ctx)
+	switch {
+	case done != nil:
+		return nil, new(t.dispose(*done, nil))
+	case !t.worker.mode.showsLease() && lacksMemoryForGrant(err):
+		t.worker.warnOfMissingLease()
+		return nil, nil
+	case err != nil:
+		return nil, new(t.dispose(Receipt{}, err))
+	}
+	if err := t.admit(g); err != nil {
+		defer g.end(context.Canceled)
+		return nil, new(t.returnUnused(ctx, g, err))
+	}
+	return g, nil
+}
 
-func (c *Consumer) hasDefaultLease() bool { return !c.explicitLease && !c.leaseless }
+// lacksMemoryForGrant reports whether dead letters and unfinished messages have used up the quota that
+// a grant needs, but a completed message does not. Only a message without a record gets this error.
+func lacksMemoryForGrant(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Quota == "inbox_memory_bytes"
+}
 
-// begin acquires a grant for the handler. If the grant arrives late, begin renews its lease.
+// begin requests a grant for the handler. If the grant arrives late, begin renews its lease.
 func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 	waiting, cancel := t.beginContext(ctx)
 	defer cancel()
-	g, done, err := t.requestGrant(waiting)
+	terms := t.terms()
+	terms.alone = t.supervisor != nil && t.supervisor.Alone()
+	g, done, err := t.requestGrant(waiting, terms)
 	if g == nil {
 		return nil, done, err
 	}
 	g.parent = ctx // an interruption does not cancel a running handler
-	if g.consumer.renews && g.untilRenewal() <= 0 {
+	if terms.renews && g.untilRenewal() <= 0 {
 		renewing, cancel := context.WithTimeout(waiting, g.remaining())
 		defer cancel()
 		_ = g.Extend(renewing) // Ignore the error, because the grant's context shows whether the grant is still usable.
@@ -32,23 +64,17 @@ func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 	return g, nil, nil
 }
 
-func (t *task) requestGrant(ctx context.Context) (*Grant, *Receipt, error) {
-	alone := t.supervisor != nil && t.supervisor.Alone()
-	if t.consumer.explicitLease {
-		return t.consumer.acquire(ctx, t.message, alone)
-	}
-	return t.beginWithDefaultLease(ctx, alone)
+func (t *task) terms() leaseTerms {
+	terms := t.worker.mode.termsFor(t.worker.inRun)
+	terms.sequenceUnset = t.mayLackSequence()
+	return terms
 }
 
-// beginWithDefaultLease requests a grant with the default lease.
-func (t *task) beginWithDefaultLease(ctx context.Context, alone bool) (*Grant, *Receipt, error) {
-	brief := *t.consumer
-	brief.lease, brief.renews = uint64(defaultLease.Milliseconds()), true
-	brief.entitiesTakeTurns = brief.hasDefaultLease()
-	g, done, err := brief.acquire(ctx, t.message, alone)
-	if hasCodeOf(err, ErrInvalid) { // Even the short lease exceeds the cluster's maximum.
-		brief.lease = 0
-		return brief.acquire(ctx, t.message, alone)
+func (t *task) requestGrant(ctx context.Context, terms leaseTerms) (*Grant, *Receipt, error) {
+	g, done, err := t.worker.acquire(ctx, t.message, terms)
+	if terms.hidden && hasCodeOf(err, ErrInvalid) { // Even the short lease exceeds the cluster's maximum.
+		terms.leaseMs = 0
+		return t.worker.acquire(ctx, t.message, terms)
 	}
 	return g, done, err
 }
@@ -100,7 +126,7 @@ func (t *task) beginContext(ctx context.Context) (context.Context, context.Cance
 // handler may start.
 func (t *task) interruption(g *Grant) error {
 	ctx := g.parent
-	if t.consumer.explicitLease || g.remaining() <= 0 { // Otherwise the grant needs no context of its own.
+	if !g.terms.hidden || g.remaining() <= 0 { // Otherwise the grant needs no context of its own.
 		ctx = g.Context()
 	}
 	return interruptionOf(append(slices.Clip(t.interrupts()), ctx))
@@ -109,7 +135,7 @@ func (t *task) interruption(g *Grant) error {
 func interruptionOf(interrupts []context.Context) error {
 	for _, ctx := range interrupts {
 		if ctx.Err() != nil {
-			return &Error{Op: "handle", Code: CodeNotSent, Outcome: NotApplied, Cause: grace.ContextError(ctx)}
+			return notSent(grace.ContextError(ctx))
 		}
 	}
 	return nil

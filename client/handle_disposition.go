@@ -119,7 +119,7 @@ func (t *task) dispose(r Receipt, err error) disposition {
 // usually finishes long before its lease expires. Handle does not let the broker poll, because each
 // poll would use up one of its delivery attempts.
 func (t *task) waitDelay(err error) time.Duration {
-	if t.consumer.inRun {
+	if t.worker.inRun {
 		return t.nextPoll(err)
 	}
 	if e, ok := errors.AsType[*Error](err); ok {

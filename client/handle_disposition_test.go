@@ -77,7 +77,7 @@ func queueActionAfter(t *testing.T, op string, response *kvoncev1.Response) stri
 	case err == nil && status == kvoncev1.InboxResult_GRANTED:
 		return queueaction.None
 	case err == nil && status == kvoncev1.InboxResult_ABANDONED:
-		d = (&Consumer{}).newTask(Message{}).afterRelease(&attemptFailure{action: actionWait}, NotApplied, r, nil)
+		d = new(Consumer).newDirectWorker().newTask(Message{}).afterRelease(&attemptFailure{action: actionWait}, NotApplied, r, nil)
 	}
 	var queue actionRecorder
 	require.NoError(t, d.reportTo(&queue))

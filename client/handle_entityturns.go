@@ -50,8 +50,8 @@ func (e *entityTurns) leave(name entityName) {
 // awaitEntityTurn waits until the earlier calls for the message's entity have returned, or ctx is done.
 // Only the default lease needs that: without a lease, the requests keep their order.
 func (t *task) awaitEntityTurn(ctx context.Context) (release func()) {
-	c := t.consumer
-	if t.message.Entity == "" || !c.hasDefaultLease() {
+	c := t.worker.Consumer
+	if t.message.Entity == "" || c.mode.kind != hiddenLease {
 		return func() {}
 	}
 	name, turns := entityName{c.name, t.message.Entity}, &c.client.entityTurns

@@ -8,7 +8,7 @@ import (
 
 func TestEntityHasNoQueueAfterItsCallsHaveReturned(t *testing.T) {
 	c := newFakeCluster(t, 1).open()
-	task := c.Consumer("c").newTask(Message{Key: "k", Entity: "e", Sequence: 1})
+	task := c.Consumer("c").direct.newTask(Message{Key: "k", Entity: "e", Sequence: 1})
 	releaseFirst := task.awaitEntityTurn(t.Context())
 	releaseTimedOut := task.awaitEntityTurn(within(t, 0))
 	releaseTimedOut()

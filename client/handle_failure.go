@@ -48,9 +48,9 @@ func (t *task) handlerFailure(ctx, handlerCtx context.Context, w *Work, err erro
 	f := &attemptFailure{err: err, action: actionRetry, interrupted: handlerCtx.Err() != nil || isInterruption(err)}
 	// A deadline passed to Handle applies to one message, so exceeding it counts as a failure. A
 	// deadline passed to Run means a shutdown instead.
-	shutdown := errors.Is(ctx.Err(), context.Canceled) || (ctx.Err() != nil && t.consumer.inRun)
+	shutdown := errors.Is(ctx.Err(), context.Canceled) || (ctx.Err() != nil && t.worker.inRun)
 	cause := context.Cause(handlerCtx)
-	renewalFailed := t.consumer.renews && (errors.Is(cause, ErrLeaseOver) || errors.Is(cause, ErrFenced))
+	renewalFailed := w.Grant != nil && w.Grant.terms.renews && (errors.Is(cause, ErrLeaseOver) || errors.Is(cause, ErrFenced))
 	switch _, readErr := w.reads.snapshot(); {
 	case consume.HandlerGaveUp(err):
 	case shutdown || renewalFailed:
@@ -71,13 +71,21 @@ func isInterruption(err error) bool {
 		errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
+// settleFailure records a failure, and ends the grant, which is nil if the handler had none.
+func (t *task) settleFailure(ctx context.Context, g *Grant, f *attemptFailure) disposition {
+	if g == nil {
+		return t.failWithoutGrant(ctx, f)
+	}
+	return t.fail(ctx, g, f)
+}
+
 // failWithoutGrant acquires a grant in order to record a failure. Requesting the grant also reveals
 // if the handler failed only because its message is a duplicate.
 func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposition {
 	if !f.counts() {
 		return t.retryAfterFailure(f, handlerFailed(NotApplied, f.err, nil))
 	}
-	g, done, err := t.beginWithDefaultLease(ctx, false)
+	g, done, err := t.requestGrant(ctx, t.terms())
 	if done != nil {
 		return t.dispose(*done, nil)
 	}
@@ -94,24 +102,21 @@ func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposit
 
 // fail ends a grant after a failure.
 func (t *task) fail(ctx context.Context, g *Grant, f *attemptFailure) disposition {
-	c := t.consumer
-	if !c.inRun { // Handle can limit the wait, because the broker redelivers the message after an outage.
+	if !t.worker.inRun { // Handle can limit the wait, because the broker redelivers the message after an outage.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, grace.Period)
 		defer cancel()
 	}
 	f.excused = f.counts() && t.excuses(g, f.err)
 	t.count(g, f)
-	if !c.external || consume.IsNotSent(f.err) {
+	switch t.worker.mode.endingAfter(f, t.worker.inRun) {
+	case endUnsent:
 		return t.failUnsent(ctx, g, f)
-	}
-	blocked := f.inCommit && !f.counts() // by a quota, a permission or the feature level, for example
-	retryable := c.inRun || f.interrupted || f.lostRace || f.excused || blocked
-	if c.idempotencyWindow == 0 || !retryable || consume.HandlerGaveUp(f.err) {
-		resp, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
+	case endInWindow:
+		resp, err := g.release(ctx, f.recordedText())
 		return t.afterRelease(f, Unknown, &resp, err)
 	}
-	resp, err := g.release(ctx, f.recordedText())
+	resp, err := g.abandon(ctx, &kvoncev1.Abandon{Reason: failureText(f.err)})
 	return t.afterRelease(f, Unknown, &resp, err)
 }
 
@@ -132,7 +137,7 @@ func (f *attemptFailure) recordedText() string {
 
 // count updates the message's failure count.
 func (t *task) count(g *Grant, f *attemptFailure) {
-	if f.excused && !t.consumer.inRun { // Handle has no memory of earlier deliveries.
+	if f.excused && !t.worker.inRun { // Handle has no memory of earlier deliveries.
 		t.excused = int(min(g.attempt-1, math.MaxInt32))
 	}
 	t.failures = g.failures
@@ -161,7 +166,7 @@ func (t *task) failUnsent(ctx context.Context, g *Grant, f *attemptFailure) disp
 
 // rejection returns the reason to reject the message permanently, or nil to retry it.
 func (t *task) rejection(g *Grant, f *attemptFailure) error {
-	switch limit := t.consumer.maxAttempts; {
+	switch limit := t.worker.attemptLimit(); {
 	case consume.HandlerGaveUp(f.err):
 		return f.err
 	case f.counts() && limit > 0 && t.failures >= limit && !g.maybeSent:
@@ -193,15 +198,15 @@ func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 		d.delay = raceBackoff.Delay(t.races)
 		t.races++
 		if t.races == racesBeforeWarning {
-			t.consumer.warnOfLostRaces()
+			t.worker.warnOfLostRaces()
 		}
 	case f.counts():
-		d.delay = t.consumer.backoff.Delay(int(t.failures) - 1)
-		if f.inCommit && !t.consumer.explicitLease {
+		d.delay = t.worker.backoff.Delay(int(t.failures) - 1)
+		if f.inCommit && !t.worker.mode.showsLease() {
 			d.err = f.err // Keep the error code that Consumer.Process would return.
 		}
 	case f.excused:
-		d.delay = t.consumer.backoff.Delay(t.excused)
+		d.delay = t.worker.backoff.Delay(t.excused)
 		t.excused++
 	default:
 		d.delay = t.waitDelay(err)

@@ -42,7 +42,7 @@ func TestRenewalIsScheduledFromTheRemainingLease(t *testing.T) {
 			}
 			return granted
 		})
-		store := f.open().Consumer("c", WithLease(lease)).forRun().store(func(ctx context.Context, _ *Work) ([]byte, error) {
+		store := f.open().Consumer("c", WithLease(lease)).newRunWorker().store(func(ctx context.Context, _ *Work) ([]byte, error) {
 			require.NoError(t, sourcetest.Work(ctx, 2*lease))
 			return nil, nil
 		})

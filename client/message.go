@@ -27,9 +27,9 @@ func fingerprintOf(m *Message) []byte {
 	return sum[:]
 }
 
-func (c *Consumer) deliveryOf(m *Message) *kvoncev1.Delivery {
+func deliveryOf(m *Message) *kvoncev1.Delivery {
 	return &kvoncev1.Delivery{Fingerprint: fingerprintOf(m), Entity: []byte(m.Entity), Sequence: m.Sequence,
-		SequenceUnset: c.sequenceUnset, CorrelationId: label.Text(m.CorrelationID)}
+		CorrelationId: label.Text(m.CorrelationID)}
 }
 
 func logArgs(m *Message, args ...any) []any { return label.LogArgs(m.Key, m.CorrelationID, args...) }

@@ -6,7 +6,7 @@ import (
 
 func init() {
 	testhook.DriverOf = driverOf
-	testhook.LookBusy = func(consumer any, load testhook.Load) { consumer.(*Consumer).lookBusy(load) }
+	testhook.LookBusy = func(consumer any, load testhook.Load) { consumer.(*Consumer).direct.lookBusy(load) }
 }
 
 func driverOf(clientOrLock any) any {
@@ -16,10 +16,10 @@ func driverOf(clientOrLock any) any {
 	return clientOrLock.(*Client).driver
 }
 
-func (c *Consumer) lookBusy(load testhook.Load) {
-	c.client.committing.Add(load.Committing)
-	c.combiners.process.callers.Add(load.Callers) // The combiners share this counter.
-	for _, b := range []*combiner{c.combiners.process, c.combiners.begin, c.combiners.complete} {
+func (w *worker) lookBusy(load testhook.Load) {
+	w.client.committing.Add(load.Committing)
+	w.combiners.process.callers.Add(load.Callers) // The combiners share this counter.
+	for _, b := range []*combiner{w.combiners.process, w.combiners.begin, w.combiners.complete} {
 		b.inFlight = load.InFlight
 		b.lingers = load.Lingers
 	}

@@ -31,9 +31,8 @@ type Work struct {
 var errLostRace = &Error{Op: "handle", Code: CodeCompareFailed, Outcome: NotApplied,
 	Message: "a key changed after the handler read it"}
 
-func (c *Consumer) newWork(m *Message) *Work {
-	w := &Work{Message: *m, Txn: &Txn{commands: Commands{submit: refuseCommit}},
-		reads: &readSet{client: c.client, calls: c.calls}}
+func newWork(m *Message, reads *readSet) *Work {
+	w := &Work{Message: *m, Txn: &Txn{commands: Commands{submit: refuseCommit}}, reads: reads}
 	w.Message.Body = bytes.Clone(m.Body) // Decoding in place must not change the fingerprint or a retry.
 	return w
 }

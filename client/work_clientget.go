@@ -67,14 +67,14 @@ func noteWrite(ctx context.Context) {
 //   - A consumer with a lease of its own does slow or external work.
 //   - A handler that has written through a client would repeat that write, and may have changed the
 //     key itself, so that every run would lose the race.
-func (w *Work) settleReads(c *Consumer) (unguarded []keyRead) {
+func (w *Work) settleReads(m mode) (unguarded []keyRead) {
 	s := w.reads
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	direct := s.direct
 	s.direct = directCalls{finished: true}
 	written := w.writtenAmong(direct.reads)
-	if c.explicitLease || direct.wrote {
+	if m.showsLease() || direct.wrote {
 		return written
 	}
 	for _, r := range written {

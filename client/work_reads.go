@@ -78,13 +78,13 @@ func maybeTorn(reads []keyRead) (earlier []keyRead) {
 // recheckReads turns a handler's failure into a lost race if the handler may have seen a state that
 // never existed.
 func (t *task) recheckReads(ctx context.Context, w *Work, f *attemptFailure) *attemptFailure {
-	mayHaveSent := t.consumer.external && !consume.IsNotSent(f.err)
+	mayHaveSent := t.worker.mode.isExternal() && !consume.IsNotSent(f.err)
 	if !f.counts() || f.interrupted || mayHaveSent || consume.IsRetryLater(f.err) {
 		return f
 	}
 	guarded, _ := w.reads.snapshot()
 	for _, r := range maybeTorn(guarded) {
-		changed, err := t.consumer.hasChanged(ctx, r)
+		changed, err := t.worker.hasChanged(ctx, r)
 		if err != nil {
 			return &attemptFailure{err: NotSent(err), action: actionFor(err)}
 		}
@@ -95,10 +95,10 @@ func (t *task) recheckReads(ctx context.Context, w *Work, f *attemptFailure) *at
 	return f
 }
 
-func (c *Consumer) hasChanged(ctx context.Context, r keyRead) (bool, error) {
-	c.calls.begin()
-	current, err := c.client.get(ctx, r.key, nil)
-	c.calls.end(ctx.Err() == nil)
+func (w *worker) hasChanged(ctx context.Context, r keyRead) (bool, error) {
+	w.calls.begin()
+	current, err := w.client.get(ctx, r.key, nil)
+	w.calls.end(ctx.Err() == nil)
 	if err != nil && !hasCodeOf(err, ErrNotFound) {
 		return false, err
 	}

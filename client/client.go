@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/kvonce/kvonce/client/internal/engine"
+	"github.com/kvonce/kvonce/internal/sys/logthrottle"
 )
 
 // Client is a client of a kvonce cluster. It is safe for concurrent use and should be shared: all
@@ -36,8 +37,12 @@ type Client struct {
 	closeErr error // valid only after c.closed has been closed
 
 	locks lockClients
-	// leasedHandlers counts the running handlers that hold a grant.
-	leasedHandlers atomic.Int64
+	// runningHandlers counts the handlers of all consumers.
+	runningHandlers atomic.Int64
+	// leaseDelay is the time.Duration that the latest request for a hidden lease has taken.
+	leaseDelay atomic.Int64
+	// throttledLog is for warnings that an overload causes for every message.
+	throttledLog logthrottle.Logger
 	// committing counts the callers of all combiners.
 	committing  atomic.Int64
 	entityTurns entityTurns
@@ -58,6 +63,7 @@ func Open(ctx context.Context, options ...Option) (*Client, error) {
 func newClient(driver *engine.Driver) *Client {
 	c := &Client{driver: driver, config: driver.Config(), closed: make(chan struct{})}
 	c.Commands = Commands{submit: c.write}
+	c.throttledLog.Unthrottled = c.config.Log
 	return c
 }
 

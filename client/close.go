@@ -47,7 +47,7 @@ func (c *Client) Close(ctx context.Context) error {
 }
 
 func (c *Client) close(ctx context.Context) error {
-	if n := c.leasedHandlers.Load(); n > 0 {
+	if n := c.runningHandlers.Load(); n > 0 {
 		c.config.Log.Warn("closing the client while handlers are running, so their results cannot be recorded; "+
 			"wait for them first", "handlers", n)
 	}

@@ -97,7 +97,7 @@ func TestBeginRetriesShareOneGrant(t *testing.T) {
 		c := f.open().Consumer("payments")
 		responses := make(chan inboxResponse, 1)
 		go func() {
-			a, err := c.direct.begin(testCtx(t), &payment, leaseTerms{})
+			a, err := c.direct.begin(testCtx(t), &payment, leaseTerms{}, 0)
 			if err != nil {
 				t.Error(err)
 			}

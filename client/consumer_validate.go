@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/kvonce/kvonce/client/internal/convert"
 	"github.com/kvonce/kvonce/internal/state/inboxlimits"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
@@ -92,10 +91,10 @@ func (c *Consumer) leaseTooLong(limitMs uint64) string {
 // explainLimit adds the name of the relevant setting to the error if Begin failed because the lease
 // is too long.
 func (c *Consumer) explainLimit(err error) error {
-	e, ok := errors.AsType[*Error](err)
-	if !ok || e.Code != convert.Code(kvoncev1.Code_INVALID_COMMAND) || e.Limit == 0 || c.mode.leaseMs <= e.Limit {
+	if limitMs := exceededLeaseLimit(err); limitMs == 0 || c.mode.leaseMs <= limitMs {
 		return err
 	}
+	e, _ := errors.AsType[*Error](err)
 	explained := *e
 	explained.Message = c.leaseTooLong(e.Limit)
 	return &explained

@@ -28,7 +28,6 @@ type Grant struct {
 	worker  *worker
 	message Message
 	terms   leaseTerms
-	lease   time.Duration // what was left of the lease when it was granted
 
 	fence, attempt uint64
 	key            string
@@ -42,8 +41,8 @@ type Grant struct {
 	mu       sync.Mutex
 	deadline time.Time // when the lease expires, by the local clock
 	endCause error     // why the grant ended, or nil while it is active
-	// outlivesLease is set while a handler runs under the default lease; see outliveLease.
-	outlivesLease bool
+	// lease is what the cluster had left of the lease when it last granted or renewed it.
+	lease time.Duration
 	// The context and its timer are created lazily, so callers that never use Context do not pay
 	// for them.
 	ctx    context.Context
@@ -64,10 +63,12 @@ func (c *Consumer) Begin(ctx context.Context, m Message) (*Grant, *Receipt, erro
 	return c.direct.acquire(ctx, m, leaseTerms{leaseMs: c.mode.leaseMs})
 }
 
-// acquire implements Begin.
+// acquire implements Begin. It returns an expired grant only if that is hidden, and so can be renewed.
 func (w *worker) acquire(ctx context.Context, m Message, terms leaseTerms) (*Grant, *Receipt, error) {
 	for {
-		resp, err := w.begin(ctx, &m, terms)
+		resp, err := w.requestLease(terms, func(leaseMs uint64) (inboxResponse, error) {
+			return w.begin(ctx, &m, terms, leaseMs)
+		})
 		if err != nil {
 			return nil, nil, w.explainLimit(err)
 		}
@@ -76,25 +77,30 @@ func (w *worker) acquire(ctx context.Context, m Message, terms leaseTerms) (*Gra
 			return nil, &r, nil
 		}
 		g := w.grant(ctx, &m, terms, &resp)
-		if g.remaining() > 0 {
+		if terms.hidden || g.remaining() > 0 {
 			return g, nil, nil
 		}
-		w.logger().Warn("lease expired before the grant arrived; retrying", w.logArgs(&m, "lease", resp.leaseRemaining())...)
+		w.warnOfLateGrant(&m, resp.leaseRemaining())
 		// If this call fails, the next Begin call reports the message's state.
 		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true})
 	}
 }
 
+func (w *worker) warnOfLateGrant(m *Message, lease time.Duration) {
+	w.client.throttledLog.Warn("lease expired before the grant arrived; retrying",
+		w.logArgs(m, "consumer", w.name, "lease", lease)...)
+}
+
 // begin sends one Begin call. All of its retries carry the same random owner ID, so they receive
 // the same grant.
-func (w *worker) begin(ctx context.Context, m *Message, terms leaseTerms) (inboxResponse, error) {
+func (w *worker) begin(ctx context.Context, m *Message, terms leaseTerms, leaseMs uint64) (inboxResponse, error) {
 	if w.invalid != nil { // a configuration error: the message must be redelivered
 		return inboxResponse{}, invalidOption("begin", w.invalid.Error())
 	}
 	owner := make([]byte, ownerBytes)
 	_, _ = rand.Read(owner) // documented never to fail
 	// SpanMs is the protocol's name for the idempotency window.
-	begin := &kvoncev1.Begin{Delivery: deliveryOf(m), Owner: owner, LeaseMs: terms.leaseMs,
+	begin := &kvoncev1.Begin{Delivery: deliveryOf(m), Owner: owner, LeaseMs: leaseMs,
 		External: w.mode.isExternal(), SpanMs: w.mode.windowMs, Alone: terms.alone}
 	begin.Delivery.SequenceUnset = terms.sequenceUnset
 	return w.callCombined(ctx, w.combiners.begin, m, terms.takesTurns, &kvoncev1.BatchMessage{Begin: begin})
@@ -135,7 +141,7 @@ func (g *Grant) Context() context.Context {
 // checkEndedLocked returns why the grant has ended, or nil if it is still active. It cancels the
 // context of an ended grant. The caller must hold g.mu.
 func (g *Grant) checkEndedLocked() error {
-	if g.endCause == nil && !g.outlivesLease && !time.Now().Before(g.deadline) {
+	if g.endCause == nil && !g.terms.hidden && !time.Now().Before(g.deadline) {
 		g.endCause = ErrLeaseOver
 	}
 	if g.endCause != nil && g.ctx != nil {
@@ -145,12 +151,10 @@ func (g *Grant) checkEndedLocked() error {
 	return g.endCause
 }
 
-// outliveLease keeps the grant active after its lease has expired, so that renewals resume after an
-// outage. The cluster accepts them until another worker takes over.
-func (g *Grant) outliveLease() {
+func (g *Grant) hasEnded() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.outlivesLease = true
+	return g.checkEndedLocked() != nil
 }
 
 // Fence returns the grant's fencing token. Every later grant, for any message, has a higher token.
@@ -170,12 +174,14 @@ func (g *Grant) MaybeSent() bool { return g.maybeSent }
 // outlast the idempotency window, and [ErrFenced] if another worker has taken over. It does not
 // revive a grant whose context is done.
 func (g *Grant) Extend(ctx context.Context) error {
-	resp, err := g.call(ctx, "extend", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Extend{Extend: &kvoncev1.Extend{
-		Fence: g.fence, LeaseMs: g.terms.leaseMs}}})
+	resp, err := g.worker.requestLease(g.terms, func(leaseMs uint64) (inboxResponse, error) {
+		extend := &kvoncev1.Extend{Fence: g.fence, LeaseMs: leaseMs}
+		return g.call(ctx, "extend", &kvoncev1.InboxCall{Kind: &kvoncev1.InboxCall_Extend{Extend: extend}})
+	})
 	if err != nil {
 		return err
 	}
-	if cause := g.extendDeadline(resp.Sent.Add(resp.leaseRemaining())); cause != nil {
+	if cause := g.extendDeadline(resp.Sent, resp.leaseRemaining()); cause != nil {
 		return &Error{Op: "extend", Code: CodeLeaseOver, Outcome: NotApplied, Cause: cause}
 	}
 	return nil
@@ -209,7 +215,7 @@ func (g *Grant) keepAlive() (stop func()) {
 const renewalAfterDeadline = time.Minute
 
 func (g *Grant) renewalContext() (context.Context, context.CancelFunc) {
-	if g.outlivesLease { // This field is set before any renewal starts.
+	if g.terms.hidden {
 		return grace.ExtendBy(g.parent, renewalAfterDeadline)
 	}
 	return context.WithCancel(g.Context())
@@ -229,7 +235,7 @@ func (g *Grant) extendUntil(ctx context.Context) {
 		switch {
 		case err == nil:
 			wait = g.untilRenewal()
-		case g.outlivesLease && errors.Is(err, ErrStopped): // The operator may lift the stop.
+		case g.terms.hidden && errors.Is(err, ErrStopped): // The operator may lift the stop.
 			wait = retryAfter
 		case rejected:
 			return
@@ -241,11 +247,13 @@ func (g *Grant) extendUntil(ctx context.Context) {
 	}
 }
 
-// untilRenewal returns the time until a third of the lease has elapsed. A renewed lease can exceed
-// g.lease, because a repeated Begin reports only the time that was left.
-func (g *Grant) untilRenewal() time.Duration {
-	remaining := g.remaining()
-	return remaining - max(g.lease, remaining)/3*2
+// untilRenewal returns the time until a third of the lease has elapsed.
+func (g *Grant) untilRenewal() time.Duration { return g.remaining() - g.leaseDuration()/3*2 }
+
+func (g *Grant) leaseDuration() time.Duration {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.lease
 }
 
 // remaining returns the time until the lease expires.
@@ -257,13 +265,14 @@ func (g *Grant) remaining() time.Duration {
 
 // extendDeadline moves the lease's local deadline forward. If the grant has already ended, it
 // returns the cause instead.
-func (g *Grant) extendDeadline(until time.Time) error {
+func (g *Grant) extendDeadline(sent time.Time, lease time.Duration) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if cause := g.checkEndedLocked(); cause != nil {
 		return cause
 	}
-	if until.After(g.deadline) { // responses can arrive out of order
+	g.lease = lease
+	if until := sent.Add(lease); until.After(g.deadline) { // responses can arrive out of order
 		g.deadline = until
 	}
 	if g.timer != nil {

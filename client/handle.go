@@ -27,9 +27,10 @@ type Handler func(ctx context.Context, w *Work) (result []byte, err error)
 // Handle runs h for a message and commits its transaction exactly once.
 //
 // By default, Handle takes a lease of 5 seconds on the message, and renews it until h returns or ctx
-// has been done for 1 minute. If another worker has such a lease, Handle waits up to 1 minute for that
-// worker to finish, or for the lease to expire. A client's calls for one entity run in the order of
-// their start.
+// has been done for 1 minute. While the cluster responds slowly, the lease lasts up to 45 seconds. If
+// another worker has such a lease, Handle waits up to 1 minute for that worker to finish, or for the
+// lease to expire. A client's calls for one entity run in the order of their start, except that h can
+// call Handle with its context for a message with a lower sequence.
 //
 // With [WithExternal] or [WithLease], h runs only while the consumer holds a [Grant], and it receives
 // the grant's context. h runs again if a key that it read with [Work.Get] has changed.
@@ -71,7 +72,8 @@ func (t *task) handle(ctx context.Context, h Handler) disposition {
 	if err := t.worker.validate("handle"); err != nil {
 		return t.dispose(Receipt{}, err)
 	}
-	defer t.awaitEntityTurn(ctx)()
+	ctx, endTurn := t.awaitEntityTurn(ctx)
+	defer endTurn()
 	d := t.attemptUntilCurrent(ctx, h)
 	waitingSince := time.Now()
 	for polls := 0; t.waitsForHolder(d.err) && time.Since(waitingSince) < maxWaitForHolder; polls++ {
@@ -95,7 +97,7 @@ func (t *task) attemptUntilCurrent(ctx context.Context, h Handler) disposition {
 }
 
 // waitsForHolder reports whether err means that another worker has taken the message, and that a
-// crash of that worker would block it no longer than a default lease.
+// crash of that worker would block it no longer than a hidden lease can.
 func (t *task) waitsForHolder(err error) bool {
 	if err == nil || t.worker.mode.showsLease() {
 		return false
@@ -104,7 +106,7 @@ func (t *task) waitsForHolder(err error) bool {
 	if !ok || e.Is(ErrStopped) {
 		return false
 	}
-	endsSoon := e.Is(ErrInProgress) && e.RetryAfter <= defaultLease
+	endsSoon := e.Is(ErrInProgress) && e.RetryAfter <= maxHiddenLease
 	return endsSoon || e.Is(ErrFenced)
 }
 

@@ -76,9 +76,7 @@ func (t *task) run(ctx context.Context, g *Grant, h Handler) (*Work, *attemptFai
 	}
 	w := t.newWork()
 	if g != nil {
-		if g.terms.hidden {
-			g.outliveLease()
-		} else {
+		if !g.terms.hidden {
 			w.Grant = g
 		}
 		stopRenewing := g.keepAlive()
@@ -109,9 +107,9 @@ func (t *task) runHandler(ctx context.Context, w *Work, h Handler) *attemptFailu
 	handlerCtx := ctx
 	if w.Grant != nil {
 		handlerCtx = w.Grant.Context()
-		t.worker.client.leasedHandlers.Add(1)
-		defer t.worker.client.leasedHandlers.Add(-1)
 	}
+	t.worker.client.runningHandlers.Add(1)
+	defer t.worker.client.runningHandlers.Add(-1)
 	err := w.run(handlerCtx, t.worker.Consumer, h)
 	unguarded := w.settleReads(t.worker.mode)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // acquire obtains a grant, if the attempt needs one. It returns a disposition instead if the handler
@@ -51,32 +52,41 @@ func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
 	defer cancel()
 	terms := t.terms()
 	terms.alone = t.supervisor != nil && t.supervisor.Alone()
-	g, done, err := t.requestGrant(waiting, terms)
-	if g == nil {
-		return nil, done, err
+	for {
+		g, done, err := t.worker.acquire(waiting, t.message, terms)
+		if g == nil {
+			return nil, done, err
+		}
+		g.parent = ctx // an interruption does not cancel a running handler
+		// After an interruption, admit returns the grant unused.
+		if renewIfLate(waiting, g) || waiting.Err() != nil {
+			return g, nil, nil
+		}
+		if !g.hasEnded() { // If this call fails, the next Begin call reports the message's state.
+			_, _ = g.abandon(waiting, &kvoncev1.Abandon{NotSent: true})
+		}
 	}
-	g.parent = ctx // an interruption does not cancel a running handler
-	if terms.renews && g.untilRenewal() <= 0 {
-		renewing, cancel := context.WithTimeout(waiting, g.remaining())
-		defer cancel()
-		_ = g.Extend(renewing) // Ignore the error, because the grant's context shows whether the grant is still usable.
+}
+
+// renewIfLate renews a lease whose first renewal is already due. It reports false if a hidden lease
+// was lost or is still expired. For a visible lease, the grant's context shows that.
+func renewIfLate(ctx context.Context, g *Grant) bool {
+	if !g.terms.renews || g.untilRenewal() > 0 {
+		return true
 	}
-	return g, nil, nil
+	if g.terms.hidden {
+		return g.renewLateGrant(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, g.remaining())
+	defer cancel()
+	_ = g.Extend(ctx)
+	return true
 }
 
 func (t *task) terms() leaseTerms {
 	terms := t.worker.mode.termsFor(t.worker.inRun)
 	terms.sequenceUnset = t.mayLackSequence()
 	return terms
-}
-
-func (t *task) requestGrant(ctx context.Context, terms leaseTerms) (*Grant, *Receipt, error) {
-	g, done, err := t.worker.acquire(ctx, t.message, terms)
-	if terms.hidden && hasCodeOf(err, ErrInvalid) { // Even the short lease exceeds the cluster's maximum.
-		terms.leaseMs = 0
-		return t.worker.acquire(ctx, t.message, terms)
-	}
-	return g, done, err
 }
 
 // admit returns the reason why the handler must not start with the grant g, or nil.
@@ -126,7 +136,7 @@ func (t *task) beginContext(ctx context.Context) (context.Context, context.Cance
 // handler may start.
 func (t *task) interruption(g *Grant) error {
 	ctx := g.parent
-	if !g.terms.hidden || g.remaining() <= 0 { // Otherwise the grant needs no context of its own.
+	if !g.terms.hidden {
 		ctx = g.Context()
 	}
 	return interruptionOf(append(slices.Clip(t.interrupts()), ctx))

@@ -47,21 +47,41 @@ func (e *entityTurns) leave(name entityName) {
 	}
 }
 
+// turnKey is the context key for the sequence of the message that has an entity's turn.
+type turnKey struct {
+	turns *entityTurns
+	name  entityName
+}
+
+// sharesTurn reports whether ctx belongs to a handler of a later message of the same entity. That
+// handler waits for the call, so the call must not wait for it. Any other call does wait, because it
+// would make the handler's message stale.
+func sharesTurn(ctx context.Context, key turnKey, sequence uint64) bool {
+	holder, isNested := ctx.Value(key).(uint64)
+	return isNested && sequence < holder
+}
+
 // awaitEntityTurn waits until the earlier calls for the message's entity have returned, or ctx is done.
-// Only the default lease needs that: without a lease, the requests keep their order.
-func (t *task) awaitEntityTurn(ctx context.Context) (release func()) {
+// Only a hidden lease needs that: without a lease, the requests keep their order. It returns the
+// context for the turn.
+func (t *task) awaitEntityTurn(ctx context.Context) (_ context.Context, release func()) {
 	c := t.worker.Consumer
 	if t.message.Entity == "" || c.mode.kind != hiddenLease {
-		return func() {}
+		return ctx, func() {}
 	}
 	name, turns := entityName{c.name, t.message.Entity}, &c.client.entityTurns
+	key := turnKey{turns, name}
+	inTurn := context.WithValue(ctx, key, t.message.Sequence)
+	if sharesTurn(ctx, key, t.message.Sequence) {
+		return inTurn, func() {}
+	}
 	q := turns.join(name)
 	warning := time.AfterFunc(maxWaitForHolder, func() {
 		c.logger().Warn("a message is waiting for an earlier call of Handle for its entity", c.logArgs(&t.message)...)
 	})
 	err := q.turn.Acquire(ctx, 1)
 	warning.Stop()
-	return func() {
+	return inTurn, func() {
 		if err == nil {
 			q.turn.Release(1)
 		}

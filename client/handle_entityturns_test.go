@@ -9,8 +9,8 @@ import (
 func TestEntityHasNoQueueAfterItsCallsHaveReturned(t *testing.T) {
 	c := newFakeCluster(t, 1).open()
 	task := c.Consumer("c").direct.newTask(Message{Key: "k", Entity: "e", Sequence: 1})
-	releaseFirst := task.awaitEntityTurn(t.Context())
-	releaseTimedOut := task.awaitEntityTurn(within(t, 0))
+	_, releaseFirst := task.awaitEntityTurn(t.Context())
+	_, releaseTimedOut := task.awaitEntityTurn(within(t, 0))
 	releaseTimedOut()
 	require.Len(t, c.entityTurns.queues, 1)
 	releaseFirst()

@@ -85,7 +85,7 @@ func (t *task) failWithoutGrant(ctx context.Context, f *attemptFailure) disposit
 	if !f.counts() {
 		return t.retryAfterFailure(f, handlerFailed(NotApplied, f.err, nil))
 	}
-	g, done, err := t.requestGrant(ctx, t.terms())
+	g, done, err := t.worker.acquire(ctx, t.message, t.terms())
 	if done != nil {
 		return t.dispose(*done, nil)
 	}
@@ -193,6 +193,9 @@ func (t *task) afterRelease(f *attemptFailure, o Outcome, resp *inboxResponse, e
 
 func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 	d := disposition{action: f.action, err: err, rerun: f.lostRace}
+	if f.inCommit && !t.worker.mode.showsLease() {
+		d.err = f.err // Keep the error code that Consumer.Process would return.
+	}
 	switch {
 	case f.lostRace:
 		d.delay = raceBackoff.Delay(t.races)
@@ -202,9 +205,6 @@ func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 		}
 	case f.counts():
 		d.delay = t.worker.backoff.Delay(int(t.failures) - 1)
-		if f.inCommit && !t.worker.mode.showsLease() {
-			d.err = f.err // Keep the error code that Consumer.Process would return.
-		}
 	case f.excused:
 		d.delay = t.worker.backoff.Delay(t.excused)
 		t.excused++

@@ -1,13 +1,6 @@
 package client
 
-import (
-	"time"
-
-	"github.com/kvonce/kvonce/client/consume"
-)
-
-// defaultLease is short, so that a worker's crash does not block a message for long.
-const defaultLease = 5 * time.Second
+import "github.com/kvonce/kvonce/client/consume"
 
 // leaseKind says whether a handler runs under a lease, and who sees that lease. If a consumer's options
 // select several kinds, the last one in this list applies.
@@ -45,7 +38,8 @@ func (m mode) isExternal() bool { return m.kind == externalLease }
 // leaseTerms describes one request for a grant. The grant keeps them for its later calls.
 type leaseTerms struct {
 	leaseMs uint64 // 0 for the cluster's default
-	// hidden marks a grant that no handler sees.
+	// hidden marks a grant that no handler sees. Its duration is chosen for each call, and it stays
+	// active after its lease has expired, so that renewals resume after an outage.
 	hidden bool
 	// renews extends the lease while a handler runs.
 	renews bool
@@ -64,8 +58,7 @@ func (m mode) termsFor(inRun bool) leaseTerms {
 	if m.showsLease() {
 		return leaseTerms{leaseMs: m.leaseMs, renews: m.extends || inRun}
 	}
-	return leaseTerms{leaseMs: uint64(defaultLease.Milliseconds()), hidden: true, renews: true,
-		takesTurns: m.kind == hiddenLease}
+	return leaseTerms{hidden: true, renews: true, takesTurns: m.kind == hiddenLease}
 }
 
 // attemptStart is what is known about a message before an attempt.

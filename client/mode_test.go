@@ -87,3 +87,11 @@ func TestHowAGrantEndsAfterAFailure(t *testing.T) {
 		require.Equal(t, c.want, c.mode.endingAfter(&c.failure, c.inRun), name)
 	}
 }
+
+func TestHiddenLeaseFollowsTheDelay(t *testing.T) {
+	for delay, want := range map[time.Duration]time.Duration{
+		0: 5 * time.Second, time.Second: 5 * time.Second, 3 * time.Second: 12 * time.Second, time.Hour: 45 * time.Second,
+	} {
+		require.Equal(t, want, hiddenLeaseFor(delay), delay)
+	}
+}

@@ -331,3 +331,44 @@ func TestBriefStopDoesNotRepeatTheHandler(t *testing.T) {
 		require.EqualValues(t, 1, runs.Load())
 	})
 }
+
+func TestHandlerCanHandleAnEarlierMessageOfItsEntity(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		c := f.Consumer("c")
+		update := func(sequence uint64) Message {
+			return Message{Key: fmt.Sprint("m", sequence), Entity: "account", Sequence: sequence}
+		}
+		handleInside := func(inner Message, want error) Handler {
+			return func(ctx context.Context, w *Work) ([]byte, error) {
+				ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+				defer cancel()
+				_, err := c.Handle(ctx, inner, applying(OpAppend("order", []byte(inner.Key+" "))))
+				assert.ErrorIs(t, err, want)
+				return applying(OpAppend("order", []byte(w.Message.Key+" ")))(ctx, w)
+			}
+		}
+		require.NoError(t, handleOnce(t.Context(), c, update(2), handleInside(update(1), nil)).err)
+		// A later message would make the handler's own stale.
+		require.NoError(t, handleOnce(t.Context(), c, update(3), handleInside(update(4), context.DeadlineExceeded)).err)
+		require.Equal(t, "m1 m2 m3 ", f.value("order"))
+	})
+}
+
+func TestBlockedCommitKeepsItsErrorCode(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		f.store("large", strings.Repeat("x", 900<<10))
+		f.set("key_space_bytes", 1<<20)
+		for mode, options := range unleasedModes {
+			var failure *Error
+			out := handleOnce(t.Context(), f.Consumer(mode, options...), payment, applying(OpPut("new", make([]byte, 200<<10))))
+			require.ErrorAs(t, out.err, &failure)
+			require.EqualValues(t, "KEY_SPACE_FULL", failure.Code, mode)
+
+			c := f.connect()
+			closeClient := func() { require.NoError(t, c.Close(t.Context())) }
+			out = handleOnce(t.Context(), c.Consumer(mode, options...), payment, preceded(closeClient, countMessage))
+			require.ErrorAs(t, out.err, &failure)
+			require.Equal(t, CodeClosed, failure.Code, mode)
+		}
+	})
+}

@@ -16,9 +16,11 @@ import (
 
 	. "github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/client/internal/testclient"
+	"github.com/kvonce/kvonce/internal/server/service"
 	"github.com/kvonce/kvonce/internal/testkit/lockedbuffer"
 	"github.com/kvonce/kvonce/internal/testkit/memcluster"
 	"github.com/kvonce/kvonce/transport"
+	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // inboxFixture is a client of a real single-node cluster that runs in memory, on virtual time.
@@ -32,6 +34,8 @@ type inboxFixture struct {
 	latency  atomic.Int64 // a time.Duration by which each write to the node is delayed
 	byteTime atomic.Int64 // a further time.Duration for each byte written
 	readTime atomic.Int64 // a time.Duration for each byte read
+	// These are the time.Durations that each inbox call waits before and after it is applied.
+	queueTime, responseTime atomic.Int64
 	// consumerNames maps each *Consumer from the method Consumer to its name.
 	consumerNames sync.Map
 }
@@ -50,6 +54,24 @@ func (c delayedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	time.Sleep(time.Duration(int64(n) * c.readTime.Load()))
 	return n, err
+}
+
+// slowService delays inbox calls, as an overloaded leader does. Keepalives overtake them there too.
+type slowService struct {
+	*service.Service
+	fixture *inboxFixture
+}
+
+func (s slowService) Do(caller transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
+	queueTime, responseTime := time.Duration(s.fixture.queueTime.Load()), time.Duration(s.fixture.responseTime.Load())
+	command := r.GetWrite().GetCommand()
+	isInboxCall := command.GetInbox() != nil || command.GetProcessBatch() != nil
+	if !isInboxCall || queueTime+responseTime == 0 {
+		s.Service.Do(caller, r, reply)
+		return
+	}
+	replyLate := func(response *kvoncev1.Response) { time.AfterFunc(responseTime, func() { reply(response) }) }
+	time.AfterFunc(queueTime, func() { s.Service.Do(caller, r, replyLate) })
 }
 
 // withInbox waits for the highest feature level. Until then, a batch of leases would wait, and the
@@ -102,7 +124,7 @@ func (f *inboxFixture) nameOf(c *Consumer) string {
 }
 
 func (f *inboxFixture) serve() {
-	server := transport.NewServer(f.cluster.Leader().Service, transport.ServerOptions{Logger: slog.New(slog.DiscardHandler)})
+	server := transport.NewServer(slowService{f.cluster.Leader().Service, f}, transport.ServerOptions{Logger: slog.New(slog.DiscardHandler)})
 	listener := bufconn.Listen(1 << 20)
 	f.server = server
 	f.listener.Store(listener)

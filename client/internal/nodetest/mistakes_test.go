@@ -33,17 +33,19 @@ func TestCallThatCanWaitForeverWarnsInAnOutage(t *testing.T) {
 }
 
 func TestCloseWarnsOfARunningHandler(t *testing.T) {
-	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		for _, key := range []string{"finished", "running"} {
-			c, early := f.connect(), key == "running"
-			_, err := c.Consumer("c", externalMode...).Handle(testCtx(t), Message{Key: key}, preceded(func() {
-				if early {
-					require.NoError(t, c.Close(testCtx(t)))
-				}
-			}, returning(nil)))
-			require.NoError(t, c.Close(testCtx(t)))
-			require.Equal(t, early, err != nil)
-			require.Equal(t, early, strings.Contains(f.log.String(), "handlers are running"))
-		}
-	})
+	for mode, options := range allModes {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
+			for _, key := range []string{"finished", "running"} {
+				c, early := f.connect(), key == "running"
+				_, err := c.Consumer("c", options...).Handle(testCtx(t), Message{Key: key}, preceded(func() {
+					if early {
+						require.NoError(t, c.Close(testCtx(t)))
+					}
+				}, returning(nil)))
+				require.NoError(t, c.Close(testCtx(t)))
+				require.Equal(t, early, err != nil, mode)
+				require.Equal(t, early, strings.Contains(f.log.String(), "handlers are running"), mode)
+			}
+		})
+	}
 }

@@ -1,0 +1,168 @@
+package nodetest
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	. "github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/internal/sourcetest"
+	"github.com/kvonce/kvonce/client/internal/testclient"
+)
+
+// withSlowWrites runs a test for several delays, before and after each write is applied.
+func withSlowWrites(t *testing.T, test func(t *testing.T, f *inboxFixture, delay time.Duration)) {
+	for _, delay := range []time.Duration{3 * time.Second, 6 * time.Second, 9 * time.Second} {
+		for _, place := range []string{"request", "response"} {
+			t.Run(fmt.Sprint(place, " waits ", delay), func(t *testing.T) {
+				withInbox(t, func(t *testing.T, f *inboxFixture) {
+					map[string]*atomic.Int64{"request": &f.queueTime, "response": &f.responseTime}[place].Store(int64(delay))
+					test(t, f, delay)
+				})
+			})
+		}
+	}
+}
+
+// otherWorker returns a consumer of another client.
+func (f *inboxFixture) otherWorker(options ...ConsumerOption) *Consumer {
+	c := f.connect()
+	f.t.Cleanup(testclient.DriverOf(c).Stop)
+	return c.Consumer("c", options...)
+}
+
+func countingCalls(call string, count *atomic.Int64) ConsumerOption {
+	return WithObserver(func(d Decision) {
+		if d.Call == call {
+			count.Add(1)
+		}
+	})
+}
+
+func TestHandleRunsEachHandlerOnceWhileWritesAreSlow(t *testing.T) {
+	withSlowWrites(t, func(t *testing.T, f *inboxFixture, _ time.Duration) {
+		const messages = 24
+		var runs atomic.Int64
+		var calls sync.WaitGroup
+		for range 3 {
+			worker := f.otherWorker()
+			for i := range messages {
+				calls.Go(func() {
+					_, err := worker.Handle(within(t, 2*time.Minute), Message{Key: strconv.Itoa(i)}, countingRuns(&runs, time.Second))
+					assert.NoError(t, err)
+				})
+			}
+		}
+		calls.Wait()
+		require.EqualValues(t, messages, runs.Load())
+		require.Equal(t, strconv.Itoa(messages), f.value("count"))
+		require.LessOrEqual(t, strings.Count(f.log.String(), "level=WARN"), 3, f.log.String())
+	})
+}
+
+func TestRunRunsEachHandlerOnceWhileWritesAreSlow(t *testing.T) {
+	withSlowWrites(t, func(t *testing.T, f *inboxFixture, _ time.Duration) {
+		const messages = 8
+		var runs atomic.Int64
+		ctx, stop := context.WithCancel(t.Context())
+		var workers sync.WaitGroup
+		var sources []*sourcetest.Broker
+		for range 3 {
+			worker, source := f.otherWorker(), sourcetest.New(t)
+			source.Publish("m", messages, Envelope{})
+			sources = append(sources, source)
+			workers.Go(func() { assert.NoError(t, worker.Run(ctx, source, countingRuns(&runs, time.Second))) })
+		}
+		for _, source := range sources {
+			assert.Eventually(t, source.Empty, 2*time.Minute, time.Second)
+		}
+		stop()
+		workers.Wait()
+		require.EqualValues(t, messages, runs.Load())
+		require.Equal(t, strconv.Itoa(messages), f.value("count"))
+	})
+}
+
+func TestLongHandlerKeepsItsMessageWhileWritesAreSlow(t *testing.T) {
+	withSlowWrites(t, func(t *testing.T, f *inboxFixture, _ time.Duration) {
+		var runs atomic.Int64
+		var calls sync.WaitGroup
+		for range 2 {
+			worker := f.otherWorker()
+			calls.Go(func() {
+				assert.True(t, redeliverUntilAcked(within(t, 5*time.Minute), worker, payment, countingRuns(&runs, 90*time.Second)).acked)
+			})
+		}
+		calls.Wait()
+		require.EqualValues(t, 1, runs.Load())
+	})
+}
+
+// A renewal for each message would cost a third of an overloaded cluster's throughput.
+func TestLaterMessagesNeedNoRenewalWhileWritesAreSlow(t *testing.T) {
+	withSlowWrites(t, func(t *testing.T, f *inboxFixture, _ time.Duration) {
+		var renewals atomic.Int64
+		c := f.Consumer("c", countingCalls("extend", &renewals))
+		for i := range 4 {
+			require.NoError(t, handleOnce(within(t, time.Minute), c, Message{Key: strconv.Itoa(i)}, countMessage).err)
+		}
+		require.EqualValues(t, 1, renewals.Load())
+	})
+}
+
+func TestFailureWithoutALeaseIsRecordedWhileWritesAreSlow(t *testing.T) {
+	withSlowWrites(t, func(t *testing.T, f *inboxFixture, delay time.Duration) {
+		c := f.Consumer("c", WithoutLease())
+		start := time.Now()
+		require.ErrorIs(t, handleOnce(within(t, time.Minute), c, payment, returning(errInjected)).err, errInjected)
+		require.Less(t, time.Since(start), 3*delay)
+		time.Sleep(delay)
+		require.EqualValues(t, 1, f.record(c).Failures)
+	})
+}
+
+func TestDefaultLeaseIsShortAgainAfterAnOverload(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		var renewals atomic.Int64
+		c := f.Consumer("c", countingCalls("extend", &renewals))
+		f.queueTime.Store(int64(12 * time.Second))
+		outliveTheOverload := func() {
+			f.queueTime.Store(0)
+			require.Greater(t, f.record(c).Lease, 6*defaultLease)
+			require.LessOrEqual(t, f.record(c).Lease, maxHiddenLease)
+			time.Sleep(time.Minute)
+			require.LessOrEqual(t, f.record(c).Lease, defaultLease)
+		}
+		require.NoError(t, handleOnce(within(t, 5*time.Minute), c, payment, preceded(outliveTheOverload, countMessage)).err)
+		require.Less(t, renewals.Load(), int64(time.Minute/(defaultLease/3)))
+	})
+}
+
+func TestLongerLeaseStaysWithinTheClustersMaximum(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		f.set("inbox_lease_ms", 1000)
+		f.set("inbox_lease_max_ms", 10_000)
+		f.queueTime.Store(int64(6 * time.Second))
+		require.NoError(t, handleOnce(within(t, time.Minute), f.Consumer("c"), payment, countMessage).err)
+	})
+}
+
+func TestHandlerDoesNotStartIfTheDeadlinePassesDuringTheRenewal(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		var runs atomic.Int64
+		c := f.Consumer("c")
+		f.queueTime.Store(int64(3 * time.Second))
+		out := handleOnce(within(t, 4*time.Second), c, payment, countingRuns(&runs, 0))
+		requireNotApplied(t, context.DeadlineExceeded, out.err)
+		require.Zero(t, runs.Load())
+		require.Equal(t, MessageReleased, f.record(c).State)
+	})
+}

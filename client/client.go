@@ -39,8 +39,7 @@ type Client struct {
 	locks lockClients
 	// runningHandlers counts the handlers of all consumers.
 	runningHandlers atomic.Int64
-	// leaseDelay is the time.Duration that the latest request for a hidden lease has taken.
-	leaseDelay atomic.Int64
+	hiddenLeases    leaseEstimate
 	// throttledLog is for warnings that an overload causes for every message.
 	throttledLog logthrottle.Logger
 	// committing counts the callers of all combiners.

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/kvonce/kvonce/client/internal/convert"
@@ -20,10 +21,54 @@ const (
 	maxHiddenLease = 45 * time.Second
 	// delaysPerLease lets a grant arrive before its first renewal is due, at a third of its lease.
 	delaysPerLease = 4
+	// leaseMemory is how long a delay or a limit that the client has seen affects its leases.
+	leaseMemory = time.Minute
 )
 
 func hiddenLeaseFor(delay time.Duration) time.Duration {
 	return min(max(defaultLease, delaysPerLease*delay), maxHiddenLease)
+}
+
+// leaseEstimate chooses the duration of a client's hidden leases.
+type leaseEstimate struct {
+	mu           sync.Mutex
+	delay, limit recentDuration
+}
+
+// recentDuration is a value that applies for leaseMemory.
+type recentDuration struct {
+	value   time.Duration
+	expires time.Time
+}
+
+func recently(value time.Duration) recentDuration {
+	return recentDuration{value: value, expires: time.Now().Add(leaseMemory)}
+}
+
+func (r recentDuration) or(fallback time.Duration) time.Duration {
+	if time.Now().Before(r.expires) {
+		return r.value
+	}
+	return fallback
+}
+
+func (e *leaseEstimate) leaseMs() uint64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	lease := min(hiddenLeaseFor(e.delay.or(0)), e.limit.or(maxHiddenLease))
+	return uint64(lease.Milliseconds())
+}
+
+func (e *leaseEstimate) noteDelay(delay time.Duration) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.delay = recently(delay)
+}
+
+func (e *leaseEstimate) noteLimit(limit time.Duration) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.limit = recently(limit)
 }
 
 // requestLease calls send, which is a Begin or Extend call, with the duration that the terms ask for.
@@ -31,14 +76,15 @@ func (w *worker) requestLease(terms leaseTerms, send func(leaseMs uint64) (inbox
 	if !terms.hidden {
 		return send(terms.leaseMs)
 	}
-	lease := hiddenLeaseFor(time.Duration(w.client.leaseDelay.Load()))
-	resp, err := send(uint64(lease.Milliseconds()))
+	estimate := &w.client.hiddenLeases
+	resp, err := send(estimate.leaseMs())
 	if limitMs := exceededLeaseLimit(err); limitMs > 0 {
+		estimate.noteLimit(between(0, limitMs))
 		resp, err = send(limitMs)
 	}
 	// A duplicate learns the delay too, so that it can keep a message that it takes over.
 	if resp.result() != nil {
-		w.client.leaseDelay.Store(int64(time.Since(resp.Sent)))
+		estimate.noteDelay(time.Since(resp.Sent))
 	}
 	return resp, err
 }
@@ -57,17 +103,25 @@ func exceededLeaseLimit(err error) uint64 {
 // cluster accepts the renewal of an expired lease unless another worker has taken over. It reports
 // whether the grant is usable.
 func (g *Grant) renewLateGrant(ctx context.Context) bool {
+	firstExpiry := time.Now().Add(g.remaining())
 	for {
 		err := g.Extend(ctx)
 		if g.hasEnded() {
 			return false
 		}
 		if g.remaining() > 0 {
-			return true
+			return time.Now().Before(firstExpiry) || !g.worker.mayBePaused(ctx)
 		}
 		if err != nil {
 			return false
 		}
 		g.worker.warnOfLateGrant(&g.message, g.leaseDuration())
 	}
+}
+
+// mayBePaused is for a lease that may have lapsed. A pause does not prevent its renewal, although the
+// operator may have seen it expire, and started a repair.
+func (w *worker) mayBePaused(ctx context.Context) bool {
+	consumer, err := w.client.Inbox().Consumer(ctx, w.name)
+	return err != nil || consumer.Paused
 }

@@ -106,7 +106,11 @@ func (t *task) waitsForHolder(err error) bool {
 	if !ok || e.Is(ErrStopped) {
 		return false
 	}
-	endsSoon := e.Is(ErrInProgress) && e.RetryAfter <= maxHiddenLease
+	longestWait := maxHiddenLease
+	if t.worker.mode.kind == noLease { // Each poll can run the handler.
+		longestWait = defaultLease
+	}
+	endsSoon := e.Is(ErrInProgress) && e.RetryAfter <= longestWait
 	return endsSoon || e.Is(ErrFenced)
 }
 

@@ -42,7 +42,7 @@ func (t *task) attempt(ctx context.Context, h Handler) disposition {
 		return t.dispose(Receipt{}, notSent(grace.ContextError(ctx)))
 	}
 
-	grant, decided := t.acquire(ctx)
+	grant, decided := t.acquireIfNeeded(ctx)
 	if decided != nil {
 		return *decided
 	}

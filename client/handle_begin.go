@@ -10,9 +10,9 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// acquire obtains a grant, if the attempt needs one. It returns a disposition instead if the handler
-// must not start, as for a duplicate.
-func (t *task) acquire(ctx context.Context) (*Grant, *disposition) {
+// acquireIfNeeded returns a grant, or a disposition if the handler must not start, as for a duplicate.
+// It returns neither if the handler runs without a lease.
+func (t *task) acquireIfNeeded(ctx context.Context) (*Grant, *disposition) {
 	start := attemptStart{
 		held:      t.worker.operatorHolds.covers(t.message.Key),
 		hasResult: t.unrecorded != nil,
@@ -22,7 +22,7 @@ func (t *task) acquire(ctx context.Context) (*Grant, *disposition) {
 		return nil, nil
 	}
 	t.unrecorded = nil
-	g, done, err := t.begin(ctx)
+	g, done, err := t.acquireForHandler(ctx)
 	switch {
 	case done != nil:
 		return nil, new(t.dispose(*done, nil))
@@ -46,8 +46,8 @@ func lacksMemoryForGrant(err error) bool {
 	return ok && e.Quota == "inbox_memory_bytes"
 }
 
-// begin requests a grant for the handler. If the grant arrives late, begin renews its lease.
-func (t *task) begin(ctx context.Context) (*Grant, *Receipt, error) {
+// acquireForHandler requests a grant, and renews its lease if it arrives late.
+func (t *task) acquireForHandler(ctx context.Context) (*Grant, *Receipt, error) {
 	waiting, cancel := t.beginContext(ctx)
 	defer cancel()
 	terms := t.terms()

@@ -28,8 +28,8 @@ type nextAction = consume.Action
 const (
 	actionAck        = consume.ActionAck
 	actionDeadLetter = consume.ActionDeadLetter
-	actionRetry      = consume.ActionRetry
-	actionWait       = consume.ActionWait
+	actionRetry      = consume.ActionRetry // the attempt failed, or another worker has the message
+	actionWait       = consume.ActionWait  // the cluster, a quota, an operator or a shutdown is the cause
 	actionUncertain  = consume.ActionUncertain
 	actionStop       = consume.ActionStop
 )

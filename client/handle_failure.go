@@ -191,6 +191,8 @@ func (t *task) afterRelease(f *attemptFailure, o Outcome, resp *inboxResponse, e
 	return t.retryAfterFailure(f, failed)
 }
 
+// retryAfterFailure returns the disposition for a message that gets another attempt. It reports err,
+// unless the commit failed and the handler had no lease of its own.
 func (t *task) retryAfterFailure(f *attemptFailure, err error) disposition {
 	d := disposition{action: f.action, err: err, rerun: f.lostRace}
 	if f.inCommit && !t.worker.mode.showsLease() {

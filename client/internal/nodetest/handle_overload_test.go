@@ -152,6 +152,11 @@ func TestLongerLeaseStaysWithinTheClustersMaximum(t *testing.T) {
 		f.set("inbox_lease_max_ms", 10_000)
 		f.queueTime.Store(int64(6 * time.Second))
 		require.NoError(t, handleOnce(within(t, time.Minute), f.Consumer("c"), payment, countMessage).err)
+
+		var begins atomic.Int64
+		next := f.Consumer("c", countingCalls("begin", &begins))
+		require.NoError(t, handleOnce(within(t, time.Minute), next, Message{Key: "next"}, countMessage).err)
+		require.EqualValues(t, 1, begins.Load(), "the client knows the maximum")
 	})
 }
 
@@ -164,5 +169,53 @@ func TestHandlerDoesNotStartIfTheDeadlinePassesDuringTheRenewal(t *testing.T) {
 		requireNotApplied(t, context.DeadlineExceeded, out.err)
 		require.Zero(t, runs.Load())
 		require.Equal(t, MessageReleased, f.record(c).State)
+	})
+}
+
+// The operator has paused the consumer, and seen the lease expire.
+func TestLateGrantStartsNoHandlerDuringAPause(t *testing.T) {
+	for _, pause := range []string{"consumer", "all"} {
+		withInbox(t, func(t *testing.T, f *inboxFixture) {
+			var runs atomic.Int64
+			var worker sync.WaitGroup
+			f.responseTime.Store(int64(8 * time.Second))
+			worker.Go(func() {
+				out := handleOnce(within(t, time.Minute), f.Consumer("c"), payment, countingRuns(&runs, 0))
+				assert.ErrorIs(t, out.err, ErrPaused, pause)
+			})
+			time.Sleep(time.Second)
+			f.responseTime.Store(0)
+			if pause == "all" {
+				succeeds(t)(f.Inbox().PauseAll(t.Context()))
+			} else {
+				succeeds(t)(f.Inbox().Pause(t.Context(), "c"))
+			}
+			worker.Wait()
+			require.Zero(t, runs.Load(), pause)
+		})
+	}
+}
+
+func TestIdleClientForgetsAnOverload(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		c := f.Consumer("c")
+		f.queueTime.Store(int64(9 * time.Second))
+		require.NoError(t, handleOnce(t.Context(), c, Message{Key: "slow"}, countMessage).err)
+		f.queueTime.Store(0)
+		time.Sleep(2 * time.Minute)
+		checkLease := func() { require.LessOrEqual(t, f.record(c).Lease, defaultLease) }
+		require.NoError(t, handleOnce(t.Context(), c, payment, preceded(checkLease, countMessage)).err)
+	})
+}
+
+// Each of its polls would run the handler.
+func TestHandleWithoutALeaseDoesNotWaitForALongLease(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		_, _, err := f.Consumer("c", WithLease(maxHiddenLease)).Begin(t.Context(), payment)
+		require.NoError(t, err)
+		var runs int
+		out := handleOnce(t.Context(), f.Consumer("c", WithoutLease()), payment, preceded(func() { runs++ }, returning(errInjected)))
+		require.ErrorIs(t, out.err, ErrInProgress)
+		require.Equal(t, 1, runs)
 	})
 }

@@ -37,9 +37,9 @@ func TestRetrySavesIdentityChangeAfterFailedWrite(t *testing.T) {
 
 func TestDirectoryFromNewerVersionIsRejected(t *testing.T) {
 	for text, want := range map[string]string{
-		`{"format": 4, "id": "n1", "cluster_name": "c"}`:                     "start the newer version that wrote it",
-		`{"format": 2, "feature_level": 9, "id": "n1", "cluster_name": "c"}`: "the cluster is at feature level 9",
-		`{"id": "n1", "cluster_name": "c"}`:                                  "is corrupt",
+		`{"format": 4, "id": "n1", "cluster_name": "c"}`:                       "start the newer version that wrote it",
+		`{"format": 2, "feature_level": 999, "id": "n1", "cluster_name": "c"}`: "the cluster is at feature level 999",
+		`{"id": "n1", "cluster_name": "c"}`:                                    "is corrupt",
 	} {
 		dir := t.TempDir()
 		require.NoError(t, os.WriteFile(filepath.Join(dir, identityFile), []byte(text), 0o600))

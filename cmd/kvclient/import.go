@@ -45,6 +45,8 @@ func (a *app) importKeys(ctx context.Context) error {
 	total, err := kvjson.CheckListing(textstream.Decode(input))
 	if failedRead, ok := errors.AsType[*fs.PathError](err); ok {
 		return fmt.Errorf("standard input: %w", failedRead)
+	} else if ctx.Err() != nil {
+		return errInterrupted
 	} else if err != nil {
 		return usagef("standard input: %w; %s", err, expectedListing)
 	}

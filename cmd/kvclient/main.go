@@ -15,7 +15,13 @@ func main() {
 	// kvclient reserves for usage errors.
 	debug.SetTraceback("crash")
 	ctx, stop := signal.NotifyContext(context.Background(), terminatingSignals()...)
-	a := &app{args: os.Args[1:], env: os.Environ(), stdin: os.Stdin, stdout: &cli.Output{Writer: os.Stdout}, stderr: os.Stderr}
+	a := &app{
+		args:   os.Args[1:],
+		env:    os.Environ(),
+		stdin:  interruptible(ctx, os.Stdin),
+		stdout: &cli.Output{Writer: interruptible(ctx, os.Stdout)},
+		stderr: interruptible(ctx, os.Stderr),
+	}
 	code := a.run(ctx)
 	stop()
 	os.Exit(code)

@@ -15,19 +15,19 @@ const pipePollMilliseconds = 200
 // "kvclient watch KEY | head -1". Otherwise kvclient would detect the closed pipe only when it
 // printed the next change, which may never come.
 func (a *app) cancelOnClosedPipe(ctx context.Context, cancel func()) {
-	file, ok := a.stdout.Writer.(*os.File)
+	output, ok := a.stdout.Writer.(pipe)
 	if !ok {
 		return
 	}
-	if info, err := file.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
+	if info, err := output.file.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
 		return
 	}
-	pipe := []unix.PollFd{{Fd: int32(file.Fd())}}
+	polled := []unix.PollFd{{Fd: int32(output.file.Fd())}}
 	for ctx.Err() == nil {
-		if n, _ := unix.Poll(pipe, pipePollMilliseconds); n == 0 || pipe[0].Revents == 0 {
+		if n, _ := unix.Poll(polled, pipePollMilliseconds); n == 0 || polled[0].Revents == 0 {
 			continue
 		}
-		if pipe[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
+		if polled[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
 			a.stdout.Printf("\n") // This write raises SIGPIPE, exactly as printing the next change would.
 			cancel()
 		}

@@ -89,5 +89,5 @@ var Exits = []Exit{
 	{8, "authentication failed or permission denied"},
 	{9, "degraded: a node is down or not ready, or the cluster is split"},
 	{10, "the backup is corrupt, or the file is not a backup"},
-	{130, "interrupted by a signal: watch stopped, or bench or an inbox command printed partial results"},
+	{130, "interrupted by a signal; any output may be partial"},
 }

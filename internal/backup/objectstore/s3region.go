@@ -8,7 +8,10 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-var wrongRegionCodes = []string{minio.AuthorizationHeaderMalformed, minio.InvalidRegion}
+// optInRegionCode replaces the redirect if the bucket is in a region that accounts must enable.
+const optInRegionCode = "IllegalLocationConstraintException"
+
+var wrongRegionCodes = []string{minio.AuthorizationHeaderMalformed, minio.InvalidRegion, optInRegionCode}
 
 // bucketRegion returns the region for which the first request is signed. It is never empty, because
 // the library would then look the region up. That needs s3:GetBucketLocation, which only the bucket's

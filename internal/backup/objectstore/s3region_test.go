@@ -26,7 +26,10 @@ func serveBucketInRegion(status int, code string) func(http.ResponseWriter, *htt
 }
 
 func TestEveryOperationAdoptsTheRegionThatTheStoreNames(t *testing.T) {
-	for code, status := range map[string]int{"PermanentRedirect": 301, "AuthorizationHeaderMalformed": 400} {
+	statuses := map[string]int{
+		"PermanentRedirect": 301, "AuthorizationHeaderMalformed": 400, "IllegalLocationConstraintException": 400,
+	}
+	for code, status := range statuses {
 		for name := range operations(nil) {
 			t.Run(code+", "+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {

@@ -131,7 +131,7 @@ func (c *connector) newClient(found identity, region string) (*client, error) {
 	core, err := minio.NewCore(c.endpoint.String(), &minio.Options{
 		Creds:      credentials.NewStaticV4(keys.AccessKeyID, keys.SecretAccessKey, keys.SessionToken),
 		Secure:     c.endpoint.Scheme == "https",
-		Transport:  checkedTransport{c.transport},
+		Transport:  checkedTransport{proxyNamingTransport{c.transport}},
 		Region:     region,
 		MaxRetries: attempts,
 	})

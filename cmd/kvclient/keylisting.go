@@ -84,7 +84,9 @@ func (l *listing) printSnapshot(ctx context.Context, c *client.Client, options [
 
 // snapshotPages tries an ordinary read first. It suffices if the keys fit in one page, and it does
 // not count against the node's limit on watches.
-func (l *listing) snapshotPages(ctx context.Context, c *client.Client, options []client.ReadOption) iter.Seq2[client.Page, error] {
+func (l *listing) snapshotPages(
+	ctx context.Context, c *client.Client, options []client.ReadOption,
+) iter.Seq2[client.Page, error] {
 	for first, err := range l.pages(ctx, c, options) {
 		if err == nil && first.More {
 			break

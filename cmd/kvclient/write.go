@@ -56,7 +56,8 @@ func (a *app) value(args []string, literal bool) ([]byte, error) {
 	a.hint("reading the value of %s from standard input; pass - to silence this note, or \"\" for an empty value", quoted(args[0]))
 	value, err := a.readStdin("the value")
 	if err == nil && len(value) == 0 {
-		return nil, usagef(`VALUE is missing, and standard input is empty; pass - to accept empty input, or "" for an empty value`)
+		return nil, usagef(`VALUE is missing, and standard input is empty; ` +
+			`pass - to accept empty input, or "" for an empty value`)
 	}
 	return value, err
 }

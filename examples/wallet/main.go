@@ -65,7 +65,7 @@ func connect(ctx context.Context, options ...client.Option) (*client.Client, err
 
 func connectWithJournal(ctx context.Context) (*client.Client, error) {
 	journal := os.ExpandEnv("$HOME/wallet.journal") // Every run must find the same file.
-	// If the service is down for longer than its TTL, only the outcomes of its last transfers remain.
+	// If the service is down for longer than 24 hours, only the outcomes of its last transfers remain.
 	return connect(ctx, client.WithJournal(journal))
 }
 

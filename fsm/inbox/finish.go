@@ -96,7 +96,8 @@ func (d *decider) abandon() Decision {
 	case record.State == Uncertain: // The call may be a retry, which must not count as another failure.
 		return d.replay(record)
 	default:
-		// After Abandon, the rest of the lease gives a request that is still in flight time to arrive.
+		// After Abandon, the rest of the lease gives a request that is still in flight time to
+		// arrive.
 		if d.call.Kind == Release && d.limits.DropEndedLeases {
 			next.Lease = 0
 		}

@@ -121,7 +121,8 @@ func testCancelledWrite(e *env) {
 	resolve(e, p, key, write.failsWith(failure{Kind: "cancelled"}))
 }
 
-// A node closes the connection without reading such a request, which a client would take for an outage.
+// A node closes the connection without reading such a request, which a client would take for an
+// outage.
 func testOversizedArgument(e *env) {
 	tooLarge := failure{Code: "REQUEST_TOO_LARGE"}
 	e.client.send("list", object{"prefix": strings.Repeat("k", 300<<10)}).failsWith(tooLarge)

@@ -20,8 +20,9 @@ func (c *connector) bucketRegion(profileRegion string) string {
 	return cmp.Or(c.region, profileRegion, "us-east-1")
 }
 
-// inBucketRegion calls send with a client. If the store responds that the bucket is in another region,
-// it adopts that region, and calls send again. It returns the last client, with the library's error.
+// inBucketRegion calls send with a client. If the store responds that the bucket is in another
+// region, it adopts that region, and calls send again. It returns the last client, with the
+// library's error.
 func (c *connector) inBucketRegion(first *client, send func(*client) error) (*client, error) {
 	err := send(first)
 	region := namedRegion(err)

@@ -362,8 +362,8 @@ func failureMessage(a *fsm.Response) string {
 	return formatLimit(text, a.Limit) + detail(a)
 }
 
-// mayHaveEarlierMessage reports whether a release may have recorded the failure while its code had the
-// text in recordedMessages.
+// mayHaveEarlierMessage reports whether a release may have recorded the failure while its code had
+// the text in recordedMessages.
 func mayHaveEarlierMessage(a *fsm.Response) bool {
 	switch {
 	case a.Inbox == nil, a.Detail == fsm.DetailRefreshOwned:

@@ -10,8 +10,8 @@ import (
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
-// writeQuotas lists the quotas outside the inbox that reject writes. The first three are shared by all
-// clients, and deploy/alerts.yaml names them too.
+// writeQuotas lists the quotas outside the inbox that reject writes. The first three are shared by
+// all clients, and deploy/alerts.yaml names them too.
 var writeQuotas = [...]fsm.Setting{
 	fsm.KeySpaceBytes, fsm.MaxClients, fsm.TotalAnswerBytes,
 	fsm.MaxClientsPerUser, fsm.ClientAnswerBytes, fsm.EphemeralKeys,

@@ -10,7 +10,7 @@ const MAX_PATH_BYTES = 256 << 10;
 /** The highest value of the setting max_request_bytes. */
 const MAX_BODY_BYTES = 6 << 20;
 
-/** Returns the failure with which a node rejects a smaller excess, so that callers treat both alike. */
+/** Returns a node's failure for a smaller excess, so that callers treat both alike. */
 export function sizeFailure(path: string, body: string | Uint8Array = ""): Failure | undefined {
   if (path.length > MAX_PATH_BYTES) return tooLarge("URL", path.length, MAX_PATH_BYTES);
   const bodyBytes = Buffer.byteLength(body);

@@ -6,7 +6,10 @@ public enum Outcome {
     APPLIED,
     /** The call had no effect, and never will. */
     NOT_APPLIED,
-    /** This attempt had no effect, but another with its key may have. Correct the cause, and keep the key. */
+    /**
+     * This attempt had no effect, but another with its key may have. Correct the cause, and keep
+     * the key.
+     */
     REFUSED,
     /** The call may have taken effect. Retry with the same key. */
     UNKNOWN

@@ -6,11 +6,11 @@ import java.net.ProxySelector;
 import java.net.URI;
 import java.util.List;
 
-/** The proxy that HttpClient takes from the JVM's settings, such as http.proxyHost. Its errors omit it. */
+/** The proxy that HttpClient takes from the JVM's settings, and omits from its errors. */
 final class Proxies {
     private Proxies() {}
 
-    /** Returns the URL, followed by the proxy through which the client reaches it, if there is one. */
+    /** Returns the URL, followed by any proxy through which the client reaches it. */
     static String describeRoute(String url) {
         ProxySelector selector = ProxySelector.getDefault();
         List<Proxy> proxies = selector == null ? List.of() : selector.select(URI.create(url));

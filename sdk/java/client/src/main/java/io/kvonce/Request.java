@@ -92,8 +92,8 @@ final class Request<T> {
     }
 
     /**
-     * A node would close the connection while such a request is being sent, which looks like an outage.
-     * The error is that for a smaller excess, so that callers treat both alike.
+     * A node would close the connection while such a request is being sent, which looks like an
+     * outage. The error is that for a smaller excess, so that callers treat both alike.
      */
     private void checkSize(String part, int bytes, int limit) {
         if (bytes > limit) {

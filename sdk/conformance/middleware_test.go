@@ -289,6 +289,7 @@ func testEmptyPrincipal(o *order) {
 }
 
 // Callers retry 409, which can never help a request that was permanently rejected.
+// The rejection undoes nothing, so its outcome must not invite a new key.
 func testRejectedRequest(o *order) {
 	o = o.another("brief")
 	o.with("X-Status", "500").fail()
@@ -296,7 +297,7 @@ func testRejectedRequest(o *order) {
 		_, err := o.cluster.tryKvclient("inbox", "resolve", middlewareConsumer, o.anonymousKey(), "--dead", "--reason", "void")
 		return err == nil
 	})
-	for _, r := range o.rejected("422 DEAD not_applied") {
+	for _, r := range o.rejected("422 DEAD refused") {
 		require.Empty(o, r.header.Get("Retry-After"))
 	}
 	o.ran(1)

@@ -34,8 +34,9 @@ var (
 		Detail: idempotencykey.Reused}
 	Uncertain = problem.Details{Status: http.StatusConflict, RetryAfter: 60,
 		Detail: "an earlier attempt may have taken effect; an operator must resolve the request"}
-	// Dead does not have the status 409, because callers retry that.
-	Dead = problem.Details{Status: http.StatusUnprocessableEntity, Outcome: problem.NotApplied,
+	// Dead does not have the status 409, because callers retry that. An operator can also reject a
+	// request that was applied, so the outcome covers only this attempt.
+	Dead = problem.Details{Status: http.StatusUnprocessableEntity, Outcome: problem.Refused,
 		Detail: "the request was permanently rejected"}
 	ResponseGone = gone(idempotencykey.ResponseGone)
 	OutcomeGone  = problem.Details{Status: http.StatusGone, Code: "ANSWER_GONE", Outcome: problem.Unknown,

@@ -73,7 +73,7 @@ export function rejection(error: KvonceError): Problem {
     case "UNCERTAIN":
       return retry(409, "an earlier attempt may have taken effect; an operator must resolve the request", 60);
     case "DEAD": // Callers would retry 409.
-      return new Problem(422, code, "the request was permanently rejected", "not_applied");
+      return new Problem(422, code, "the request was permanently rejected", outcome);
     case "KEY_TOO_LONG":
       return new Problem(414, code, "the path is too long to record");
   }

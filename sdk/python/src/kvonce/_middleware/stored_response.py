@@ -42,7 +42,7 @@ def rejection(error: KvonceError) -> Problem:
         status, detail, delay = 504, "the outcome is unknown; retry with the same key", "1"
     else:
         status, detail, delay = 503, "this attempt was not executed; retry later", "1"
-    outcome: Outcome = error.outcome if error.code == "DEAD" or error.outcome == "unknown" else "refused"
+    outcome: Outcome = "unknown" if error.outcome == "unknown" else "refused"
     return Problem(status, error.code, detail, outcome, [("retry-after", delay)] if delay else [])
 
 

@@ -1,12 +1,14 @@
+import asyncio
+import selectors
 import threading
 
-import httpx
 import kvonce
 import pytest
 from kvonce._inbox import lease as _lease
 from kvonce._inbox import once as _once
 from kvonce._store import cluster as _cluster
 from kvonce._store import pool as _pool
+from kvonce._store import recent as _recent
 from kvonce._store import runner as _runner
 from support import BlockingAsyncClient
 
@@ -39,8 +41,21 @@ def no_pending_completions(monkeypatch):
             assert not thread.is_alive(), "close the client"
 
 
+class VirtualSelector(selectors.SelectSelector):
+    """Advances the clock instead of waiting."""
+
+    def __init__(self, clock):
+        super().__init__()
+        self._clock = clock
+
+    def select(self, timeout=None):
+        assert timeout is not None, "the test is blocked forever"
+        self._clock.now += timeout
+        return super().select(0)
+
+
 class Clock:
-    """Virtual time for the blocking client, so that tests of deadlines never depend on speed."""
+    """Virtual time, so that tests of deadlines never depend on speed."""
 
     def __init__(self):
         self.now = 0.0
@@ -60,14 +75,17 @@ class Clock:
 
         return delayed
 
-    def freeze(self, request):
-        self.now += request.extensions["timeout"]["read"]
-        return httpx.ReadTimeout("timed out")
+    def run(self, coroutine):
+        """Run asyncio code, which must use no thread."""
+        loop = asyncio.SelectorEventLoop(VirtualSelector(self))
+        loop.time = self.monotonic
+        with asyncio.Runner(loop_factory=lambda: loop) as runner:
+            return runner.run(coroutine)
 
 
 @pytest.fixture
 def clock(monkeypatch):
     clock = Clock()
-    for module in (_cluster, _lease, _once, _pool, _runner):
+    for module in (_cluster, _lease, _once, _pool, _recent, _runner):
         monkeypatch.setattr(module, "time", clock)
     return clock

@@ -28,6 +28,10 @@ REFUSED = httpx.ConnectError("connection refused")
 RESET = httpx.ReadError("connection reset")
 
 
+async def frozen(_):
+    await asyncio.Event().wait()
+
+
 class Nodes:
     """Replies with the next item of a script, and then repeats the last one.
 

@@ -85,7 +85,7 @@ def test_the_renewal_thread_exits_with_the_function():
     before = set(threading.enumerate())
     started = []
     Nodes().client().once("c", "k", lambda _: started.extend(set(threading.enumerate()) - before))
-    [thread] = started
+    [thread] = [thread for thread in started if thread.name == "kvonce-lease"]
     thread.join(DEADLINE)
     assert not thread.is_alive()
 
@@ -213,11 +213,12 @@ def test_an_interrupted_first_renewal_gives_the_grant_back_by_its_token(clock):
     assert nodes.bodies("abandon") == [{"fence": 7, "not_sent": True}]
 
 
-def test_a_slow_attempt_is_not_sent_after_the_call_has_moved_on(clock):
+def test_a_slow_attempt_is_not_sent_after_the_call_has_moved_on():
     """It could acquire a grant that nobody is waiting for."""
-    exchange = Exchange(Send(None, timeout=10, protected=False, patience=1), transport=None)
+    step = Send(None, timeout=10, protected=False, patience=1)
+    exchange = Exchange(step, transport=None)
     exchange.trace("http11.send_request_headers.started", {})
-    clock.now = 2
+    step.progress.stopped = True
     exchange.trace("http11.receive_response_headers.started", {})
     with pytest.raises(httpx.ConnectTimeout):
         exchange.trace("http11.send_request_headers.started", {})

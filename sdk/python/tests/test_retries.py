@@ -5,7 +5,7 @@ import ssl
 import httpx
 import kvonce
 import pytest
-from support import BUSY, REFUSED, RESET, URLS, Nodes, ok, problem
+from support import BUSY, REFUSED, RESET, URLS, Nodes, frozen, ok, problem
 
 AMBIGUOUS = {
     "reset": RESET,
@@ -85,17 +85,17 @@ def test_backoff_starts_short_after_every_node_was_tried(clock):
 
 
 def test_two_frozen_nodes_do_not_use_up_the_timeout(clock):
-    nodes = Nodes(clock.freeze, clock.freeze, ok(value=1))
-    client = nodes.client(timeout=10)
-    assert client.increment("n") == 1
-    client.increment("n")
+    nodes = Nodes(frozen, frozen, ok(value=1))
+    client = nodes.client(kvonce.AsyncClient, timeout=10)
+    assert clock.run(client.increment("n")) == 1
+    clock.run(client.increment("n"))
     assert nodes.requests[3].url == nodes.requests[2].url
     assert nodes.requests[3].headers["Idempotency-Key"] != nodes.requests[2].headers["Idempotency-Key"]
 
 
 def test_the_timeout_bounds_frozen_nodes(clock):
     with pytest.raises(kvonce.OutcomeUnknownError):
-        Nodes(clock.freeze).client(timeout=10).increment("n")
+        clock.run(Nodes(frozen).client(kvonce.AsyncClient, timeout=10).increment("n"))
     assert clock.now == pytest.approx(10)
 
 

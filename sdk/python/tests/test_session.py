@@ -4,6 +4,7 @@ import asyncio
 import pickle
 import threading
 import time
+from types import SimpleNamespace
 
 import httpx
 import kvonce
@@ -327,3 +328,20 @@ def test_unlimited_wait_for_a_lock_is_logged_once(monkeypatch, caplog):
     with Registry(queue).client() as client:
         assert client.session().lock("job", ttl=60).key == KEY
     assert caplog.text.count("still waiting for the lock 'job'") == 1
+
+
+def test_a_registration_that_arrives_late_is_renewed_instead_of_replaced(clock, monkeypatch):
+    async def respond(request):
+        if request.url.path.endswith("/register"):
+            await asyncio.sleep(9.5)
+        return registry(request)
+
+    async def main():
+        async with kvonce.AsyncClient(URLS, transport=httpx.MockTransport(respond)) as client:
+            return await client.session().increment("k")
+
+    for module in (_lifetime, _registrar, _registration):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=clock.monotonic, time=clock.monotonic))
+    registry = Registry(applied(), ttl_ms=10_000)
+    assert clock.run(main()) == 1
+    assert registry.calls == ["register", "keepalive", "close"]

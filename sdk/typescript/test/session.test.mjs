@@ -279,3 +279,10 @@ timedTest("an unlimited wait for a lock causes one warning", async (clock) => {
   const warnings = warn.mock.calls.map((call) => call.arguments[0]).filter((text) => text.includes("lock"));
   assert.deepEqual(warnings, ['still waiting for the lock "job", which another client holds']);
 });
+
+timedTest("a registration that arrives late is renewed instead of replaced", async () => {
+  const register = after(9500, json({ cluster_id: "ab", client_id: "1", ttl_ms: 10_000, window: 2 }));
+  const { session, to } = fakeSession({ register, txn: applied() });
+  assert.equal(await session.increment("k"), 1n);
+  assert.equal(to("keepalive").length, 1);
+});

@@ -20,7 +20,7 @@ import { markHandled, Nesting } from "./nesting.js";
 import type { PendingReports } from "./pending.js";
 import { decodeResult, encodeResult, notStored, type Receipt, type Serializer } from "./result.js";
 
-/** The time allowed for ending a grant, even after the caller's signal or timeout. */
+/** The least time allowed for ending a grant, even after the caller's signal or timeout. */
 export const GRACE: Limits = { timeoutMs: 5000 };
 
 const GRANT_ENDED = ["FENCED", "DEAD", "STALE", "UNCERTAIN"];
@@ -131,9 +131,8 @@ export class HeldGrant {
 
   /** Completes the message with its transaction. The result may be left out, but never that. */
   async #record(result: Uint8Array | undefined, txn: JsonObject, signal: AbortSignal | undefined): Promise<Completed> {
-    const timeoutMs = Math.max(this.#policy.timeoutMs, GRACE.timeoutMs);
     try {
-      return await this.#message.complete(this.#grant.fence, result, txn, { timeoutMs, signal });
+      return await this.#message.complete(this.#grant.fence, result, txn, this.#limits(signal));
     } catch (cause) {
       if (!(cause instanceof KvonceError)) throw cause;
       const { code, status = 0 } = cause;
@@ -174,7 +173,11 @@ export class HeldGrant {
   /** If the report never arrives, the lease expires, which is as safe as a crash. */
   #end<T>(report: (limits: Limits) => Promise<T>): Promise<T | undefined> {
     const { label } = this.#message.delivery;
-    return this.#pending.persist(label, (signal) => report({ ...GRACE, signal })).catch(() => undefined);
+    return this.#pending.persist(label, (signal) => report(this.#limits(signal))).catch(() => undefined);
+  }
+
+  #limits(signal: AbortSignal | undefined): Limits {
+    return { timeoutMs: Math.max(this.#policy.timeoutMs, GRACE.timeoutMs), signal };
   }
 }
 

@@ -6,10 +6,11 @@ import { createHash } from "node:crypto";
 import { bytesField, percentEncode, readBytes } from "../core/bytes.js";
 import { OutcomeUnknownError } from "../core/errors.js";
 import { asObject, type JsonObject, parseObject, readInteger, readString, stringify } from "../core/json.js";
-import type { FailureLog } from "../store/failure.js";
+import type { Failure, FailureLog } from "../store/failure.js";
 import type { Limits, Reply } from "../store/request.js";
 import type { Transport } from "../store/transport.js";
 import { decodeTxnResult, type TxnResult } from "../store/txn.js";
+import { noteLeaseLimit, withLease } from "./lease-length.js";
 import type { Receipt } from "./result.js";
 
 export interface Grant {
@@ -91,8 +92,12 @@ export class InboxMessage {
   }
 
   /** Repeating the call with the same owner returns the same grant, while its lease lasts. */
-  async begin(owner: string, limits: Limits, { urgent = false } = {}): Promise<Grant | Completed> {
-    const { leaseMs, spanMs, alone } = this.delivery;
+  begin(owner: string, limits: Limits, { urgent = false } = {}): Promise<Grant | Completed> {
+    return withLease(this.#transport, this.delivery, (leaseMs) => this.#begin(owner, leaseMs, limits, urgent));
+  }
+
+  async #begin(owner: string, leaseMs: number | undefined, limits: Limits, urgent: boolean): Promise<Grant | Completed> {
+    const { spanMs, alone } = this.delivery;
     const request = {
       owner,
       lease_ms: leaseMs,
@@ -106,7 +111,8 @@ export class InboxMessage {
   }
 
   async extend(fence: bigint, limits: Limits): Promise<Grant | Completed> {
-    return expectKnown(await this.#call("extend", { fence, lease_ms: this.delivery.leaseMs }, limits));
+    const send = (leaseMs: number | undefined) => this.#call("extend", { fence, lease_ms: leaseMs }, limits);
+    return expectKnown(await withLease(this.#transport, this.delivery, send));
   }
 
   async complete(fence: bigint, result: Uint8Array | undefined, txn: JsonObject, limits: Limits): Promise<Completed> {
@@ -147,8 +153,9 @@ export class InboxMessage {
     const { consumer, key } = this.delivery;
     const path = `/v1/inbox/${name}/${percentEncode(consumer)}/${percentEncode(key)}`;
     const kind = name === "process" ? "process" : "inbox";
+    const review = (failure: Failure) => noteLeaseLimit(this.#transport, failure);
     return this.#transport.send(
-      { kind, method: "POST", path, body: stringify(body), urgent, decode: decodeDecision },
+      { kind, method: "POST", path, body: stringify(body), urgent, review, decode: decodeDecision },
       limits,
       failures,
     );

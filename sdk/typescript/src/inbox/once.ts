@@ -87,7 +87,7 @@ export class OnceCall {
     const { waitMs, maxCrashes, serializer } = this.#policy;
     const { signal, timeoutMs } = this.#limits;
     const start = performance.now();
-    for (;;) {
+    for (let round = 0; ; round++) {
       const decision = await this.#waitForTurn(start + waitMs);
       if (decision.status === "completed") {
         const { result, resolved, txn } = decision;
@@ -103,7 +103,8 @@ export class OnceCall {
       if (signal?.aborted) {
         throw errorFor("the call was aborted", { code: "CANCELLED", outcome: "not_applied", cause: signal.reason });
       }
-      if (performance.now() >= start + timeoutMs) {
+      // A first grant that is lost to a delay is always replaced, because the next lease may be longer.
+      if (round > 0 && performance.now() >= start + timeoutMs) {
         const message = `the lease of ${decision.leaseMs} ms expired before the grant arrived; raise leaseMs`;
         throw new UnavailableError(message, { code: "LEASE_OVER", outcome: "not_applied" });
       }
@@ -120,7 +121,7 @@ export class OnceCall {
       const renewed = await this.#message.extend(grant.fence, { ...this.#limits, timeoutMs });
       return renewed.status === "granted" ? renewed : lost;
     } catch (error) {
-      return error instanceof KvonceError && error.status === 409 && error.code !== "NOT_EXTENDED" ? lost : grant;
+      return error instanceof KvonceError && error.code === "NOT_EXTENDED" ? grant : lost;
     }
   }
 

@@ -5,8 +5,8 @@ import type { Limits } from "../store/request.js";
 import type { InboxMessage } from "./message.js";
 
 const PAUSE_MS = 500;
-/** Short, because a request in flight delays the exit of the process. */
-const BACKGROUND: Limits = { timeoutMs: 2000 };
+/** A busy cluster would respond to no shorter call. A longer one would delay the process's exit. */
+const BACKGROUND: Limits = { timeoutMs: 10_000 };
 /** The default lease. A shorter one may start only after a stall. */
 const MIN_PERIOD_MS = 60_000;
 const MAX_IN_BACKGROUND = 100;

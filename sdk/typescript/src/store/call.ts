@@ -12,6 +12,13 @@ type Send<T> = (endpoint: string, signal: AbortSignal) => Promise<AttemptResult<
 
 const MIN_PATIENCE_MS = 250;
 const MAX_FIRST_PATIENCE_MS = 3000;
+/** A write that is only as slow as the latest one is not sent again. */
+const DELAYS_PER_ATTEMPT = 2;
+
+export interface CallLimits extends Limits {
+  /** How long the response is expected to take. */
+  delayMs: number;
+}
 
 /**
  * Sends identical attempts until one gets a final response. A slow attempt stays in flight while
@@ -21,15 +28,17 @@ const MAX_FIRST_PATIENCE_MS = 3000;
 export class Call<T> {
   readonly #endpoints: Endpoints;
   readonly #send: Send<T>;
-  readonly #limits: Limits;
+  readonly #limits: CallLimits;
   readonly #deadline: number;
   readonly #failures: FailureLog;
   readonly #inFlight = new Set<AbortController>();
   /** Aborts when the call has a final response or ends, which interrupts every wait. */
   readonly #over = new AbortController();
   #final: AttemptResult<T> | undefined;
+  /** Whether no node has responded, and no connection has failed. */
+  onlySlow = true;
 
-  constructor(endpoints: Endpoints, send: Send<T>, limits: Limits, deadline: number, failures: FailureLog) {
+  constructor(endpoints: Endpoints, send: Send<T>, limits: CallLimits, deadline: number, failures: FailureLog) {
     this.#endpoints = endpoints;
     this.#send = send;
     this.#limits = limits;
@@ -80,6 +89,7 @@ export class Call<T> {
     const result = await this.#send(endpoint, attempt.signal);
     if (this.#over.signal.aborted) return;
     this.#inFlight.delete(attempt);
+    this.onlySlow = false;
     if (!("value" in result)) this.#failures.add(endpoint, result);
     if ("value" in result || result.retry === "nowhere") {
       this.#final = result;
@@ -97,8 +107,9 @@ export class Call<T> {
 
   /** Leaves time for other nodes if one is frozen. It grows to limit the attempts in flight. */
   #patienceMs(): number {
-    const { timeoutMs, patienceMs = Infinity } = this.#limits;
-    const firstMs = Math.max(Math.min(timeoutMs / 3, patienceMs, MAX_FIRST_PATIENCE_MS), MIN_PATIENCE_MS);
+    const { timeoutMs, delayMs, patienceMs = Infinity } = this.#limits;
+    const usualMs = Math.min(timeoutMs / 3, patienceMs, MAX_FIRST_PATIENCE_MS);
+    const firstMs = Math.max(usualMs, DELAYS_PER_ATTEMPT * delayMs, MIN_PATIENCE_MS);
     return firstMs * Math.max(this.#inFlight.size, 1);
   }
 

@@ -11,6 +11,8 @@ export interface Failure extends ErrorDetails {
   message: string;
   /** Where another attempt could succeed. */
   retry: "anywhere" | "elsewhere" | "nowhere";
+  /** The limit that the request exceeded. */
+  limit?: number | undefined;
 }
 
 const OUTCOMES: readonly Outcome[] = ["applied", "not_applied", "refused", "unknown"];
@@ -57,6 +59,7 @@ export function problemFailure(problem: JsonObject, status: number): Failure | u
     retryAfterMs: typeof retryAfterMs === "number" ? retryAfterMs : undefined,
     key: readOptionalBytes(problem, "key"),
     stopped: problem.stopped === true,
+    limit: typeof problem.limit === "number" ? problem.limit : undefined,
     retry: temporary ? "anywhere" : "nowhere",
   };
 }

@@ -77,8 +77,8 @@ export interface ProcessOptions extends CallOptions {
 /** `timeoutMs` applies to each request to the cluster. It does not limit the function. */
 export interface OnceOptions extends CallOptions {
   /**
-   * The duration of the lease, which is renewed automatically. Default: the setting
-   * `inbox_lease_ms`.
+   * The duration of the lease, which is renewed automatically, and lengthened to at most 45 s while
+   * the cluster is too slow for it. Default: the setting `inbox_lease_ms`.
    */
   leaseMs?: number | undefined;
   /**

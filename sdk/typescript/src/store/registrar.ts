@@ -65,7 +65,9 @@ export class Registrar {
     const forget = this.#track();
     try {
       const limits = { timeoutMs, signal: this.#closed };
-      this.current = await this.#owner.transport.send({ ...request, headers, decode }, limits);
+      const registration = await this.#owner.transport.send({ ...request, headers, decode }, limits);
+      await registration.restartIfLate({ ...limits, timeoutMs: msUntil(started.monotonic + timeoutMs) });
+      this.current = registration;
       void this.current.renew().finally(forget);
       return undefined;
     } catch (thrown) {

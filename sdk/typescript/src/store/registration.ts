@@ -61,7 +61,7 @@ export class Registration {
   readonly query: string;
   readonly ttlMs: number;
   readonly retryDelayMs: number;
-  readonly term: Term;
+  term: Term;
   readonly writes = new Set<object>();
   readonly holders = new Set<unknown>();
   /** In ascending order. */
@@ -91,6 +91,18 @@ export class Registration {
   get firstOutstanding(): number {
     const [first = this.#next] = this.#outstanding;
     return first;
+  }
+
+  /**
+   * Starts a new term if registering used up most of the first. Call it before any other use.
+   * Registering again would be as slow, whereas a keepalive overtakes the cluster's queued writes.
+   */
+  async restartIfLate(limits: Limits): Promise<void> {
+    const { durationMs } = this.term;
+    if (this.term.remainingMs() > durationMs / 2) return;
+    const sent = await this.#call("keepalive", "", limits).catch(asKvonceError);
+    if (sent instanceof KvonceError) this.note(sent);
+    else this.term = new Term(sent, durationMs, LAPSE, this.owner.lost);
   }
 
   /** Waits for space in the window. The write must be settled even if this returns an error. */

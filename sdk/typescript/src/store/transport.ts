@@ -2,9 +2,10 @@
 
 import { Limiter } from "../core/limiter.js";
 import type { Access } from "./access.js";
-import { type AttemptResult, Call } from "./call.js";
+import { type AttemptResult, Call, type CallLimits } from "./call.js";
 import { Endpoints } from "./endpoints.js";
 import { FailureLog, networkFailure, responseFailure } from "./failure.js";
+import { Recent } from "./recent.js";
 import { type Fetch, type Limits, type Reply, type Request, VALUE_TYPE } from "./request.js";
 import { sizeFailure } from "./request-size.js";
 import type { TokenSource } from "./token.js";
@@ -15,6 +16,10 @@ import type { TokenSource } from "./token.js";
 const MAX_CALLS_IN_FLIGHT = 100;
 
 export class Transport {
+  /** How long the cluster took to respond to a write. */
+  readonly writeDelayMs = new Recent();
+  /** The setting inbox_lease_max_ms, once a lease has exceeded it. */
+  readonly leaseLimitMs = new Recent();
   readonly #endpoints: Endpoints;
   readonly #token: TokenSource;
   readonly #fetch: Fetch;
@@ -44,11 +49,37 @@ export class Transport {
       throw failures.queueTimeout(waitMs);
     }
     try {
-      const attempt = (endpoint: string, signal: AbortSignal) => this.#attempt(endpoint, request, signal);
-      return await new Call(this.#endpoints, attempt, limits, deadline, failures).run();
+      const delayMs = request.kind === "read" ? 0 : this.writeDelayMs.get(0);
+      const remainingMs = deadline - performance.now();
+      if (waitedTooLong(limits.timeoutMs, remainingMs, delayMs)) {
+        throw failures.queueTimeout(Math.round(limits.timeoutMs - remainingMs));
+      }
+      return await this.#call(request, { ...limits, delayMs }, deadline, failures);
     } finally {
       limiter.release();
     }
+  }
+
+  async #call<T>(request: Request<T>, limits: CallLimits, deadline: number, failures: FailureLog): Promise<T> {
+    const start = performance.now();
+    const attempt = (endpoint: string, signal: AbortSignal) => this.#timedAttempt(endpoint, request, signal);
+    const call = new Call(this.#endpoints, attempt, limits, deadline, failures);
+    try {
+      return await call.run();
+    } finally {
+      if (call.onlySlow && request.kind !== "read" && !limits.signal?.aborted) {
+        // The delay is at least that long. Ignoring it would triple the writes of the worst overload.
+        this.writeDelayMs.note(Math.max(performance.now() - start, this.writeDelayMs.get(0)));
+      }
+    }
+  }
+
+  async #timedAttempt<T>(endpoint: string, request: Request<T>, signal: AbortSignal): Promise<AttemptResult<T>> {
+    const start = performance.now();
+    const result = await this.#attempt(endpoint, request, signal);
+    const isFinal = "value" in result || result.retry === "nowhere";
+    if (isFinal && request.kind !== "read") this.writeDelayMs.note(performance.now() - start);
+    return result;
   }
 
   async #attempt<T>(endpoint: string, request: Request<T>, signal: AbortSignal): Promise<AttemptResult<T>> {
@@ -73,6 +104,16 @@ export class Transport {
     }
     return { method, headers, body: body ?? null, redirect: "manual", signal };
   }
+}
+
+/**
+ * Whether the queue has left a write too little time for its response. A queue that stays full would
+ * otherwise send only such writes, and finish none.
+ */
+function waitedTooLong(timeoutMs: number, remainingMs: number, delayMs: number): boolean {
+  const marginMs = timeoutMs / 10;
+  const hasWaited = remainingMs < timeoutMs - marginMs;
+  return delayMs > 0 && hasWaited && remainingMs < delayMs + marginMs;
 }
 
 async function readReply(response: Response, sentAt: number): Promise<Reply> {

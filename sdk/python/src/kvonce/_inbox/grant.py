@@ -24,6 +24,7 @@ from .._result import Codec, Receipt, no_result, txn_of
 from .._store.flow import Flow, Sleep, Spawn
 from .._txn import StagedTxn
 from .lease import Attempt, Lease
+from .lease_length import lease_request, with_lease
 from .message import COMPLETED, Message, check_completed
 
 T = TypeVar("T")
@@ -64,24 +65,35 @@ class Grant:
         if not self._slow and (age := self.lease.age()) > _SLOW_FUNCTION:
             self._slow = True
             _log.warning("the function for message %r is still running after %.0f s", self._message.label, age)
-        extended = yield from self.extend(protected=True)
+        extended = yield from self._extend_in_time(protected=True)
         if not self._renewable or self.lease.remaining() == 0:
             return None
         return max(0.001, self.lease.until_renewal() if extended else self.lease.remaining() / 3)
 
-    def extend(self, *, protected: bool) -> Flow[bool]:
-        timeout = min(self.lease.remaining(), self._policy.timeout)
-        return timeout > 0 and (yield from self._extend(timeout, protected=protected))
+    def renew_if_late(self) -> Flow[None]:
+        """Started on the remainder of a lease, the function might be stopped after a side effect."""
+        if self.lease.until_renewal() > 0:
+            return
+        extended = yield from self._extend_in_time(protected=False)
+        if not extended and self._renewable:
+            self.lease.end()
 
     def reclaim(self) -> Flow[bool]:
         """Extend an expired lease in the cluster, to keep other workers out. It stays lost here."""
         return self._extend(self._policy.timeout, protected=True)
 
+    def _extend_in_time(self, *, protected: bool) -> Flow[bool]:
+        timeout = min(self.lease.remaining(), self._policy.timeout)
+        return timeout > 0 and (yield from self._extend(timeout, protected=protected))
+
     def _extend(self, timeout: float, *, protected: bool) -> Flow[bool]:
-        fields = {"fence": self.attempt.fence, "lease_ms": self._policy.lease_ms}
-        request = self._message.request("extend", fields, protected=protected)
+        def send(lease_ms: int) -> Flow[tuple[Json, float]]:
+            fields = {"fence": self.attempt.fence, "lease_ms": lease_ms}
+            request = lease_request(self._message, "extend", fields, protected=protected)
+            return (yield from self._policy.cluster.call(request, timeout)), request.sent_at
+
         try:
-            response = yield from self._policy.cluster.call(request, timeout)
+            response, sent_at = yield from with_lease(self._policy, send)
         except KvonceError as error:
             if error.code == "NOT_EXTENDED":  # the lease remains valid until its deadline
                 self._renewable = False
@@ -92,7 +104,7 @@ class Grant:
                 _log.warning("cannot renew the lease on message %r: %s", self._message.label, error)
             return False
         if response["status"] == "granted":
-            self.lease.prolong(request.sent_at, response["lease_ms"] / 1000)
+            self.lease.prolong(sent_at, response["lease_ms"] / 1000)
             return True
         if response["status"] in COMPLETED:
             self.fenced = True

@@ -38,7 +38,8 @@ class OnceOptions(TypedDict, total=False):
     """Options of `once`. None selects the default.
 
     Attributes:
-        lease: How long a crashed worker blocks the message. It is renewed while the function runs.
+        lease: How long a crashed worker blocks the message. It is renewed while the function runs,
+            and lengthened to at most 45 s while the cluster is too slow for it.
         idempotency_window: How long the downstream system deduplicates `Attempt.idempotency_key`.
         rerunnable: The function is safe to run again after a failure or crash.
         wait: How long a duplicate waits for a concurrent attempt. Defaults to the timeout.
@@ -125,10 +126,10 @@ class Message:
     def request(self, call: str, fields: Json, *, protected: bool) -> Request[Json]:
         return Request("inbox", "POST", self.target(call), parse_decision, dump_json(fields), protected=protected)
 
-    def begin_fields(self, owner: str) -> Json:
+    def begin_fields(self, owner: str, lease_ms: int) -> Json:
         external = {} if self.policy.rerunnable else {"external": True, "span_ms": self.policy.window_ms}
         alone = {"alone": True} if self.alone else {}
-        return {"owner": owner, "lease_ms": self.policy.lease_ms} | external | alone | self.content_fields
+        return {"owner": owner, "lease_ms": lease_ms} | external | alone | self.content_fields
 
     def downstream_key(self) -> str:
         """Derive the key as the cluster does (inbox.Key.Downstream), which omits it if rerunnable."""

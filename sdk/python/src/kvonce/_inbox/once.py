@@ -5,24 +5,23 @@ import math
 import shlex
 import time
 import uuid
-from contextlib import suppress
 from dataclasses import replace
-
-import httpx
+from functools import partial
 
 from .._encoding import Json, dump_json
 from .._errors import InProgressError, KvonceError, OutcomeUnknownError, UnavailableError, UncertainError
 from .._result import Receipt, txn_of
 from .._store.cluster import Request, backoff
-from .._store.flow import Collect, Flow, Sleep, Spawn
+from .._store.flow import Flow, Sleep, Spawn
 from .grant import Grant
-from .message import Message, check_completed, parse_decision
+from .lease_length import lease_request, with_lease
+from .message import Message, check_completed
 
 _log = logging.getLogger("kvonce")
 
 _DISOWN_TIMEOUT = 5.0
 _ORPHAN_PAUSE = 0.5
-_ORPHAN_TIMEOUT = 2.0
+_ORPHAN_TIMEOUT = 10.0  # a busy cluster would respond to no shorter call
 _MIN_ORPHAN_PERIOD = 60.0  # the default lease; a shorter one may start only after a stall
 _MIN_PATIENCE = 0.25
 _MAX_POLL_DELAY = 0.5
@@ -63,30 +62,32 @@ def acquire(message: Message) -> Flow[Grant | Json]:
 
 
 def _begin_with_live_lease(message: Message) -> Flow[Grant | Json]:
+    """A first grant that is lost to a delay is always replaced, because the next lease may be longer."""
     deadline = time.monotonic() + message.policy.timeout
-    while (timeout := deadline - time.monotonic()) > 0:
-        grant = yield from _begin(message, timeout)
+    lost_grants = 0
+    while lost_grants < 2 or time.monotonic() < deadline:
+        grant = yield from with_lease(message.policy, partial(_begin, message))
         if not isinstance(grant, Grant):
             return grant
         if grant.lease.remaining() > 0:
             yield from grant.check_crashes()
             return grant
         yield from grant.give_back()
+        lost_grants += 1
     raise UnavailableError("the lease expired before the grant arrived; use a longer one", "LEASE_OVER", "not_applied")
 
 
-def _begin(message: Message, timeout: float) -> Flow[Grant | Json]:
-    request = message.request("begin", message.begin_fields(owner=str(uuid.uuid4())), protected=False)
-    if message.policy.lease_ms:  # if a response is lost, the retry must arrive before the lease expires
-        request.patience = max(message.policy.lease_ms / 3000, _MIN_PATIENCE)
+def _begin(message: Message, lease_ms: int) -> Flow[Grant | Json]:
+    request = lease_request(message, "begin", message.begin_fields(str(uuid.uuid4()), lease_ms), protected=False)
+    if lease_ms:  # if a response is lost, the retry must arrive before the lease expires
+        request.patience = max(lease_ms / 3000, _MIN_PATIENCE)
     grant = None
     try:
-        response = yield from _decide(message, request, timeout)
+        response = yield from message.policy.cluster.call(request, message.policy.timeout)
         if response["status"] != "granted":
             return check_completed(response)
         grant = Grant(message, response, request.sent_at)
-        if grant.lease.until_renewal() == 0:  # it arrived late
-            yield from grant.extend(protected=False)
+        yield from grant.renew_if_late()
     except GeneratorExit:
         raise
     except BaseException as error:
@@ -99,19 +100,6 @@ def _begin(message: Message, timeout: float) -> Flow[Grant | Json]:
             yield from _Orphan(message, request).give_back()
         raise
     return grant
-
-
-def _decide(message: Message, begin: Request[Json], timeout: float) -> Flow[Json]:
-    """Send begin. Once its lease has expired, only a slow attempt can reveal the fencing token."""
-    try:
-        return (yield from message.policy.cluster.call(begin, timeout))
-    except (UncertainError, OutcomeUnknownError):
-        for attempt in begin.slow_attempts:
-            reply = yield Collect(attempt, begin.protected)
-            with suppress(ValueError):
-                if isinstance(reply, httpx.Response) and reply.is_success:
-                    return parse_decision(reply)
-        raise
 
 
 class _Orphan:
@@ -140,13 +128,13 @@ class _Orphan:
             yield Sleep(_ORPHAN_PAUSE)
             if policy.cluster.closed:
                 return
-            successes += yield from self._try(replace(self._begin, slow_attempts=[]), _ORPHAN_TIMEOUT)
+            successes += yield from self._try(self._begin, _ORPHAN_TIMEOUT)
 
     def _try(self, begin: Request[Json], timeout: float) -> Flow[bool]:
         """Report whether the owner now holds no grant."""
         if self._grant is None:
             try:
-                response = yield from _decide(self._message, begin, timeout)
+                response = yield from self._message.policy.cluster.call(begin, timeout)
             except KvonceError as error:
                 _log.debug("found no grant to return for message %r: %s", self._message.label, error)
                 return error.status in (409, 422)

@@ -5,13 +5,14 @@ import logging
 import ssl
 from collections.abc import Callable, Coroutine
 from contextlib import aclosing, suppress
+from dataclasses import replace
 from typing import Any, TypeVar
 
 import httpx
 
 from .._cancellation import CancellationGuard
 from .._latch import Wait
-from .flow import MAX_AWAITED, MAX_SPAWNED, Admit, Collect, Failure, Flow, Send, Sleep, Spawn, Step, slow
+from .flow import MAX_AWAITED, MAX_SPAWNED, Admit, Collect, Failure, Flow, Progress, Send, Sleep, Spawn, Step, slow
 from .pool import NETWORK_ERRORS, Exchange, Pool, transport_options
 
 T = TypeVar("T")
@@ -107,8 +108,8 @@ class AsyncRunner:
         if isinstance(step, Admit):
             return await self._admit(step)
         if isinstance(step, Collect):
-            await asyncio.wait([step.attempt])
-            return slow(None) if step.attempt.cancelled() else step.attempt.result()
+            await asyncio.wait(step.attempts, timeout=step.timeout, return_when=asyncio.FIRST_COMPLETED)
+            return None
         return await (self._send(step) if step.patience is None else self._send_in_background(step, step.patience))
 
     def _spawn(self, step: Spawn) -> None:
@@ -122,15 +123,17 @@ class AsyncRunner:
         return await (_exchange(self._transport, step) if self._transport else self._send_pooled(step))
 
     async def _send_in_background(self, step: Send, patience: float) -> httpx.Response | Failure:
+        step = replace(step, progress=Progress())  # an interrupted step is repeated
         attempt = asyncio.create_task(self._send(step))
         self._background.add(attempt)  # the event loop keeps only a weak reference
         attempt.add_done_callback(self._background.discard)
         try:
-            await asyncio.wait([attempt], timeout=patience)
+            await asyncio.wait([attempt, *step.earlier], timeout=patience, return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:
             attempt.cancel()
             raise
-        return attempt.result() if attempt.done() else slow(attempt)
+        step.progress.stopped = True
+        return attempt.result() if attempt.done() else slow(attempt, step.progress)
 
     async def _admit(self, step: Admit) -> Callable[[], None] | None:
         slots = self._current_pool().slots[step.protected]

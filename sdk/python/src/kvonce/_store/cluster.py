@@ -11,15 +11,17 @@ from typing import Generic, Literal, TypeVar
 import httpx
 
 from .._encoding import Duration, to_seconds
-from .._errors import KvonceError, Outcome, OutcomeUnknownError, UnavailableError
+from .._errors import KvonceError, Outcome, OutcomeUnknownError, UnavailableError, UncertainError
 from .credentials import Credentials
-from .flow import Admit, Failure, Flow, Send, Sleep
+from .flow import Admit, Collect, Failure, Flow, InFlight, Send, Sleep, reply_of
 from .problem import parse_problem, tls_rejection
+from .recent import Recent
 from .request_size import check_size
 
 T = TypeVar("T")
 
 _FIRST_ATTEMPT_LIMIT = 3.0
+_DELAYS_PER_ATTEMPT = 2  # a write that is only as slow as the latest one is not sent again
 _SLOW_LOOKUP_LIMIT = 6.0  # a DNS lookup takes 5 s while the first name server is down
 _MAX_URL_LENGTH = 60_000  # httpx parses at most 65,536 characters
 _NOT_HTTP = re.compile("illegal (request|status) line")  # as h11 reports it
@@ -46,13 +48,16 @@ class Request(Generic[T]):
     protected: bool = False
     unsent_outcome: Outcome = "not_applied"
     sent_at: float = math.inf  # when it first left the client's queue
-    # If set, the next node is tried after at most this long, and slow attempts stay in flight.
-    patience: float | None = None
-    slow_attempts: list[object] = field(default_factory=list)
+    patience: float = math.inf  # a tighter bound on how long to wait before trying the next node
     # Returns text to append to the target of the next attempt. It may raise to end the call.
     stamp: Callable[[], str] = str
     # Corrects the error that a node reported for one attempt.
     review: Callable[[KvonceError, httpx.Response], KvonceError] | None = None
+    registers: bool = False  # it waits in the cluster's queue, although its outcome is that of a read
+
+    @property
+    def is_write(self) -> bool:
+        return self.kind != "read" or self.registers
 
 
 class Cluster:
@@ -63,6 +68,8 @@ class Cluster:
         self.credentials = credentials
         self.timeout = to_seconds("timeout", timeout)
         self.closed = False
+        self.write_delay = Recent()  # how long the cluster took to respond to a write
+        self.lease_limit_ms = Recent()  # the setting inbox_lease_max_ms, once a lease has exceeded it
         self._completions_end = math.inf
         self._preferred = _random.choice(urls)
 
@@ -91,60 +98,141 @@ class Cluster:
         # was preferred when it was queued, and would queue again after finding that node down.
         release = yield Admit(timeout - _reserve(timeout), request.protected)
         if release is None:
-            text = "timed out in the client's queue, because too many calls are in flight"
-            raise UnavailableError(text, "TOO_MANY_WAITING", request.unsent_outcome)
+            raise _queue_timeout(request)
         try:
+            if self._waited_too_long(request, timeout, deadline):
+                raise _queue_timeout(request)
             request.sent_at = min(request.sent_at, time.monotonic())
-            return (yield from self._retry(request, history or History(request), timeout, deadline))
+            return (yield from _Call(self, request, history or History(request), timeout, deadline).run())
         finally:
             release()
 
-    def _retry(self, request: Request[T], history: "History[T]", timeout: float, deadline: float) -> Flow[T]:
-        last_start = deadline - _reserve(timeout)
-        attempt_timeout = min(timeout / 3, _FIRST_ATTEMPT_LIMIT, request.patience or math.inf)
-        rounds = 0
-        while True:
-            for url in self._rotation(history.unusable):
-                started = time.monotonic()
-                reply = yield from self._attempt(url, request, attempt_timeout, deadline - started)
-                if result := history.judge(url, reply):
-                    self._preferred = url
-                    if isinstance(result, KvonceError):
-                        raise result
-                    return result[0]
-                self._demote(url)
-                if time.monotonic() >= last_start or len(history.unusable) == len(self.urls):
-                    raise history.give_up()
-                if time.monotonic() - started >= attempt_timeout:
-                    attempt_timeout = _next_limit(attempt_timeout, reply, deadline - time.monotonic())
-            delay = min(backoff(rounds, history.delay_limit), last_start - time.monotonic())
-            yield Sleep(max(delay, 0), request.protected)
-            rounds += 1
+    def delay_of(self, request: Request[T]) -> float:
+        """Return how long the response is expected to take."""
+        return self.write_delay.get(0) if request.is_write else 0
 
-    def _attempt(self, url: str, request: Request[T], limit: float, remaining: float) -> Flow[httpx.Response | Failure]:
-        limit = min(limit, remaining)
-        timeout, patience = (limit, None) if request.patience is None else (remaining, limit)
-        step = Send(self._build(url, request), timeout, request.protected, patience, time.monotonic() + remaining)
-        reply: httpx.Response | Failure = yield step
-        if isinstance(reply, Failure) and reply.in_flight:
-            request.slow_attempts.append(reply.in_flight)
-        return reply
-
-    def _rotation(self, unusable: set[str]) -> list[str]:
+    def rotation(self, unusable: set[str]) -> list[str]:
         first = self.urls.index(self._preferred)
         return [url for url in self.urls[first:] + self.urls[:first] if url not in unusable]
 
-    def _demote(self, url: str) -> None:
+    def prefer(self, url: str) -> None:
+        self._preferred = url
+
+    def demote(self, url: str) -> None:
         if self._preferred == url:
             self._preferred = self.urls[(self.urls.index(url) + 1) % len(self.urls)]
 
-    def _build(self, url: str, request: Request[T]) -> httpx.Request:
-        headers = self.credentials.headers(request.headers)
+    def _waited_too_long(self, request: Request[T], timeout: float, deadline: float) -> bool:
+        """Report whether the queue has left a write too little time for its response.
+
+        A queue that stays full would otherwise send only such writes, and finish none.
+        """
+        delay, margin = self.delay_of(request), timeout / 10
+        remaining = deadline - time.monotonic()
+        has_waited = remaining < timeout - margin
+        return delay > 0 and has_waited and remaining < delay + margin
+
+
+class _Call(Generic[T]):
+    """Sends identical attempts until one gets a final response.
+
+    A slow write stays in flight while the next node is tried. Its response may hold the only fencing
+    token for a grant, and cancelling slow writes would let a busy cluster finish none.
+    """
+
+    def __init__(self, cluster: Cluster, request: Request[T], history: "History[T]", timeout: float, deadline: float):
+        self._cluster, self._request, self._history = cluster, request, history
+        self._deadline, self._last_start = deadline, deadline - _reserve(timeout)
+        usual_limit = min(timeout / 3, _FIRST_ATTEMPT_LIMIT, request.patience)
+        self._limit = max(usual_limit, _DELAYS_PER_ATTEMPT * cluster.delay_of(request))
+        self._in_flight: dict[InFlight, tuple[str, float]] = {}  # with the node and the start
+        self._final: tuple[T] | KvonceError | None = None
+        self._only_slow = True  # no node has responded, and no connection has failed
+
+    def run(self) -> Flow[T]:
+        started = time.monotonic()
+        try:
+            yield from self._try_nodes()
+            while self._awaits_slow_attempt():
+                yield from self._pause(self._deadline - time.monotonic())
+        finally:
+            for attempt in self._in_flight:
+                attempt.cancel()
+        if self._only_slow and self._request.is_write:
+            self._note_unanswered(time.monotonic() - started)
+        if isinstance(self._final, tuple):
+            return self._final[0]
+        raise self._final or self._history.give_up()
+
+    def _try_nodes(self) -> Flow[None]:
+        rounds = 0
+        while not self._final:
+            for url in self._cluster.rotation(self._history.unusable):
+                yield from self._try(url)
+                all_unusable = len(self._history.unusable) == len(self._cluster.urls)
+                if self._final or all_unusable or time.monotonic() >= self._last_start:
+                    return
+            delay = backoff(rounds, self._history.delay_limit)
+            yield from self._pause(min(delay, self._last_start - time.monotonic()))
+            rounds += 1
+
+    def _try(self, url: str) -> Flow[None]:
+        started = time.monotonic()
+        reply: httpx.Response | Failure = yield self._step(url, self._deadline - started)
+        if isinstance(reply, Failure) and reply.in_flight:
+            self._in_flight[reply.in_flight] = (url, started)
+        self._judge(url, started, reply)
+        self._judge_finished()
+        if time.monotonic() - started >= self._limit:
+            self._limit = _next_limit(self._limit, reply, self._deadline - time.monotonic())
+
+    def _step(self, url: str, remaining: float) -> Send:
+        request, limit = self._request, min(self._limit, remaining)
+        timeout, patience = (remaining, limit) if request.is_write else (limit, None)
+        return Send(self._build(url), timeout, request.protected, patience, self._deadline, tuple(self._in_flight))
+
+    def _build(self, url: str) -> httpx.Request:
+        request = self._request
+        headers = self._cluster.credentials.headers(request.headers)
         target = request.target + request.stamp()
         if len(target) < _MAX_URL_LENGTH:
             return httpx.Request(request.method, url + target, headers=headers, content=request.body)
         extensions = {"target": target.encode()}
         return httpx.Request(request.method, url, headers=headers, content=request.body, extensions=extensions)
+
+    def _pause(self, seconds: float) -> Flow[None]:
+        """Wait, but only until a slow attempt finishes."""
+        seconds, protected = max(seconds, 0), self._request.protected
+        yield Collect(tuple(self._in_flight), seconds, protected) if self._in_flight else Sleep(seconds, protected)
+        self._judge_finished()
+
+    def _judge_finished(self) -> None:
+        for attempt in [attempt for attempt in self._in_flight if attempt.done()]:
+            url, started = self._in_flight.pop(attempt)
+            self._judge(url, started, reply_of(attempt))
+
+    def _judge(self, url: str, started: float, reply: httpx.Response | Failure) -> None:
+        if isinstance(self._final, tuple):
+            return
+        self._only_slow &= isinstance(reply, Failure) and _is_slow(reply)
+        result = self._history.judge(url, reply)
+        if not result:
+            self._cluster.demote(url)
+            return
+        self._final = result
+        self._cluster.prefer(url)
+        if self._request.is_write:
+            self._cluster.write_delay.note(time.monotonic() - started)
+
+    def _note_unanswered(self, seconds: float) -> None:
+        """The delay is at least that long. Ignoring it would triple the writes of the worst overload."""
+        delay = self._cluster.write_delay
+        delay.note(max(seconds, delay.get(0)))
+
+    def _awaits_slow_attempt(self) -> bool:
+        """A retry finds the message uncertain if the grant in a slow attempt's response has expired."""
+        undecided = self._final is None or isinstance(self._final, UncertainError)
+        return undecided and bool(self._in_flight) and time.monotonic() < self._deadline
 
 
 class History(Generic[T]):
@@ -256,10 +344,19 @@ class History(Generic[T]):
 
 def _next_limit(limit: float, reply: httpx.Response | Failure, remaining: float) -> float:
     """Return a longer limit than one that an attempt used up, because every node may be as slow."""
-    maybe_resolving = isinstance(reply, Failure) and (reply.in_flight or not reply.maybe_sent)
+    maybe_resolving = isinstance(reply, Failure) and not reply.maybe_sent
     if maybe_resolving and limit == _FIRST_ATTEMPT_LIMIT and remaining > _SLOW_LOOKUP_LIMIT:
         return _SLOW_LOOKUP_LIMIT
     return 1.5 * limit
+
+
+def _is_slow(failure: Failure) -> bool:
+    return failure.maybe_sent and isinstance(failure.cause, TimeoutError | httpx.ReadTimeout)
+
+
+def _queue_timeout(request: Request[T]) -> KvonceError:
+    text = "timed out in the client's queue, because too many calls are in flight"
+    return UnavailableError(text, "TOO_MANY_WAITING", request.unsent_outcome)
 
 
 def _reserve(timeout: float) -> float:

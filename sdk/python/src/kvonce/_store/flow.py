@@ -9,8 +9,8 @@ cancellation is deferred until the next step that is not protected.
 """
 
 from collections.abc import Generator
-from dataclasses import dataclass
-from typing import Any, TypeVar
+from dataclasses import dataclass, field
+from typing import Any, Protocol, TypeVar
 
 import httpx
 
@@ -25,11 +25,33 @@ class Admit:
     protected: bool
 
 
+class InFlight(Protocol):
+    """A slow attempt, which continues in a thread or task."""
+
+    def done(self) -> bool: ...
+    def cancel(self) -> bool: ...
+    def cancelled(self) -> bool: ...
+    def result(self) -> "httpx.Response | Failure": ...
+
+
+@dataclass
+class Progress:
+    """Lets a runner stop an attempt that has not sent its request.
+
+    The runner sets `stopped` and then reads `connecting`, and the attempt does the reverse, so a
+    request that is reported as unsent is never sent.
+    """
+
+    connecting: bool = False
+    stopped: bool = False
+
+
 @dataclass(frozen=True)
 class Send:
     """Make one HTTP attempt. The reply is an httpx.Response with its body, or a Failure.
 
-    An attempt that outlasts its `patience` is reported as a Failure, but stays in flight.
+    An attempt that outlasts its `patience`, or one of the `earlier` attempts, is reported as a
+    Failure. It stays in flight unless it is still connecting.
     """
 
     request: httpx.Request
@@ -37,13 +59,16 @@ class Send:
     protected: bool
     patience: float | None = None
     call_deadline: float = 0  # on the monotonic clock
+    earlier: tuple[Any, ...] = ()
+    progress: Progress = field(default_factory=Progress)
 
 
 @dataclass(frozen=True)
 class Collect:
-    """Wait for the `in_flight` attempt of a Failure. The reply is as for Send."""
+    """Wait until one of the `in_flight` attempts is done, or for the timeout. The reply is None."""
 
-    attempt: Any
+    attempts: tuple[Any, ...]
+    timeout: float
     protected: bool
 
 
@@ -78,11 +103,23 @@ class Failure:
 
     cause: BaseException
     maybe_sent: bool
-    in_flight: object = None
+    in_flight: InFlight | None = None
 
 
-def slow(attempt: object) -> Failure:
-    return Failure(TimeoutError("no response in time"), maybe_sent=True, in_flight=attempt)
+def slow(attempt: InFlight, progress: Progress) -> Failure:
+    """Describe an attempt that is unfinished, and whose `progress` is stopped."""
+    timeout = TimeoutError("no response in time")
+    if progress.connecting:
+        attempt.cancel()
+        return Failure(timeout, maybe_sent=False)
+    return Failure(timeout, maybe_sent=True, in_flight=attempt)
+
+
+def reply_of(attempt: InFlight) -> httpx.Response | Failure:
+    """Return the reply of an attempt that is done. The shutdown of an event loop may cancel it."""
+    if attempt.cancelled():
+        return Failure(ConnectionAbortedError("the attempt was cancelled"), maybe_sent=True)
+    return attempt.result()
 
 
 T = TypeVar("T")

@@ -1,6 +1,5 @@
 """Connection reuse and the deadline of one attempt, for both runners."""
 
-import math
 import ssl
 import time
 from collections import defaultdict, deque
@@ -64,9 +63,9 @@ class Exchange:
     def __init__(self, step: Send, transport: object) -> None:
         self._step = step
         self._deadline = time.monotonic() + step.timeout
-        self._send_by = math.inf if step.patience is None else time.monotonic() + step.patience
+        self._progress = step.progress
         # Another transport may send the request without reporting any event.
-        self._connecting = type(transport) in (httpx.HTTPTransport, httpx.AsyncHTTPTransport)
+        self._progress.connecting = type(transport) in (httpx.HTTPTransport, httpx.AsyncHTTPTransport)
         self.timeouts = dict.fromkeys(("connect", "read", "write", "pool"), self.remaining())
 
     def remaining(self) -> float:
@@ -82,11 +81,11 @@ class Exchange:
             self._deadline = min(time.monotonic() + self._step.timeout, self._step.call_deadline)
         # httpx applies a timeout to each phase separately, so give each only the time that is left.
         self.timeouts.update(dict.fromkeys(self.timeouts, self.remaining()))
-        if event.endswith(".send_request_headers.started") and time.monotonic() > self._send_by:
-            raise httpx.ConnectTimeout("timed out")  # the call has moved on, and may ignore the response
         if event.endswith(".started"):
-            self._connecting = event.startswith(("connection.connect_", "connection.start_tls"))
+            self._progress.connecting = event.startswith(("connection.connect_", "connection.start_tls"))
+        if event.endswith(".send_request_headers.started") and self._progress.stopped:
+            raise httpx.ConnectTimeout("timed out")  # the call has moved on, and may ignore the response
 
     def failure(self, error: BaseException) -> Failure:
-        unsent = self._connecting or isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
-        return Failure(error, maybe_sent=not unsent)
+        unconnected = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
+        return Failure(error, maybe_sent=not (self._progress.connecting or unconnected))

@@ -81,20 +81,21 @@ class Registrar:
         headers, sent = {"Kvonce-Secret": secrets.token_hex(16)}, now()
 
         def stamp() -> str:
-            nonlocal sent
             self._check_open()
-            sent = now()
             return ""
 
         def parse(response: httpx.Response) -> Registration:
             return Registration(self, headers, response, sent)
 
-        request = Request("read", "POST", f"/v1/clients/register?{self._query}", parse, None, headers, stamp=stamp)
+        target = f"/v1/clients/register?{self._query}"
+        request = Request("read", "POST", target, parse, None, headers, stamp=stamp, registers=True)
         try:
-            self.current = yield from self.cluster.call(request, max(deadline - time.monotonic(), 0.001))
+            registration = yield from self.cluster.call(request, max(deadline - time.monotonic(), 0.001))
         except KvonceError as error:
             error.outcome = "not_applied"
             raise
+        yield from registration.restart_if_late(max(deadline - time.monotonic(), 0.001))
+        self.current = registration
 
 
 class Registrars:

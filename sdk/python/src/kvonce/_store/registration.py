@@ -32,6 +32,7 @@ _log = logging.getLogger("kvonce")
 
 _IDLE = 60.0  # an unused registration is closed after this long, so a forgotten session leaks nothing
 _RENEWALS_PER_TTL = 6
+_LAPSE = "the cluster was unreachable, the token was rejected, or this process was paused for almost the TTL"
 _DENIED = (401, 403)
 _WRITE = "_session_write"  # the attribute of an error that holds its write
 # Cancels a write whose own body the nodes reject. If the write has run, the two do not match.
@@ -71,8 +72,7 @@ class Registration:
         self.query = f"cluster_id={cluster_id}&client_id={client_id}"
         self.ttl = read(fields, "ttl_ms", int) / 1000
         self.retry_delay = min(1, self.ttl / 10)
-        lapse = "the cluster was unreachable, the token was rejected, or this process was paused for almost the TTL"
-        self.term = Term(sent, self.ttl - margin(self.ttl), lapse, owner.lost)
+        self.term = Term(sent, self.ttl - margin(self.ttl), _LAPSE, owner.lost)
         self.writes: set[object] = set()
         self.holders: set[object] = set()
         self._mutex = threading.RLock()  # reentrant, because a signal handler may close the session
@@ -87,6 +87,21 @@ class Registration:
         self._closed = False
         self._renewer: SingleJob[None] = SingleJob(owner.background)
         self._resolver: SingleJob[None] = SingleJob(owner.background)
+
+    def restart_if_late(self, timeout: float) -> Flow[None]:
+        """Start a new term if registering used up most of the first. Call it before any other use.
+
+        Registering again would be as slow, whereas a keepalive overtakes the cluster's queued writes.
+        """
+        if self.term.remaining() > self.term.duration / 2:
+            return
+        sent = now()
+        try:
+            yield from self._call("keepalive", timeout, str)
+        except KvonceError as error:
+            self.note(error)
+            return
+        self.term = Term(sent, self.term.duration, _LAPSE, self.owner.lost)
 
     def enter(self, write: object, timeout: float) -> Flow[None]:
         """Wait for space in the window. The write must be settled even if this fails."""

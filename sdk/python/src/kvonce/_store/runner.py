@@ -4,16 +4,20 @@ import os
 import ssl
 import threading
 import time
-from collections.abc import Callable
-from concurrent.futures import Future, wait
+from collections.abc import Callable, Iterable
+from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import closing
+from contextvars import copy_context
+from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 import httpx
 
 from .._latch import Wait
-from .flow import MAX_AWAITED, MAX_SPAWNED, Admit, Collect, Failure, Flow, Send, Sleep, Spawn, Step, slow
+from .flow import MAX_AWAITED, MAX_SPAWNED, Admit, Collect, Failure, Flow, Progress, Send, Sleep, Spawn, Step, slow
 from .pool import NETWORK_ERRORS, Exchange, Pool, transport_options
+from .workers import Workers
 
 T = TypeVar("T")
 
@@ -23,6 +27,7 @@ class Runner:
         self._context = context
         self._transport = transport
         self._pool: Pool[httpx.BaseTransport, threading.Semaphore] = Pool(os.getpid(), threading.Semaphore)
+        self._workers = Workers()
         self._closed = False
         self._spawn_slots = {False: threading.Semaphore(MAX_SPAWNED), True: threading.Semaphore(MAX_AWAITED)}
         self._awaited_name = f"kvonce-completion-{id(self):x}"
@@ -73,7 +78,8 @@ class Runner:
         if isinstance(step, Admit):
             return self._admit(step)
         if isinstance(step, Collect):
-            return step.attempt.result()
+            _wait_for_first(step.attempts, step.timeout)
+            return None
         return self._send(step) if step.patience is None else self._send_in_background(step, step.patience)
 
     def _spawn(self, step: Spawn) -> None:
@@ -96,7 +102,9 @@ class Runner:
         return _exchange(self._transport, step) if self._transport else self._send_pooled(step)
 
     def _send_in_background(self, step: Send, patience: float) -> httpx.Response | Failure:
+        step = replace(step, progress=Progress())  # an interrupted step is repeated
         attempt: Future[httpx.Response | Failure] = Future()
+        attempt.set_running_or_notify_cancel()  # a blocking read cannot be cancelled
 
         def send() -> None:
             try:
@@ -104,11 +112,19 @@ class Runner:
             except BaseException as error:
                 attempt.set_exception(error)
 
-        threading.Thread(target=send, name="kvonce-attempt", daemon=True).start()
-        return attempt.result() if wait([attempt], patience).done else slow(attempt)
+        try:
+            self._workers.start(partial(copy_context().run, send))  # the context carries the caller's trace
+        except RuntimeError:  # the interpreter is exiting, or has no more threads
+            return self._send(replace(step, timeout=patience))
+        try:
+            _wait_for_first([attempt, *step.earlier], patience)
+        finally:
+            step.progress.stopped = True
+        return attempt.result() if attempt.done() else slow(attempt, step.progress)
 
     def _admit(self, step: Admit) -> Callable[[], None] | None:
         if self._pool.owner != os.getpid():  # a forked child must not share its parent's connections
+            self._workers = Workers()
             self._pool = Pool(os.getpid(), threading.Semaphore)
         slots = self._pool.slots[step.protected]
         return slots.release if slots.acquire(timeout=min(step.timeout, threading.TIMEOUT_MAX)) else None
@@ -124,6 +140,10 @@ class Runner:
                 self._pool.put(step.request.url, transport)
             else:
                 transport.close()
+
+
+def _wait_for_first(attempts: Iterable[Future[httpx.Response | Failure]], timeout: float) -> None:
+    wait(attempts, min(timeout, threading.TIMEOUT_MAX), FIRST_COMPLETED)
 
 
 def _exchange(transport: httpx.BaseTransport, step: Send) -> httpx.Response | Failure:

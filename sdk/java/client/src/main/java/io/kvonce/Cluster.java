@@ -11,10 +11,10 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
-import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
@@ -41,6 +41,10 @@ final class Cluster {
     final Set<Registration> registrations = ConcurrentHashMap.newKeySet();
     final Semaphore calls = new Semaphore(MAX_CALLS, true);
     final Semaphore urgentCalls = new Semaphore(MAX_CALLS, true);
+    /** How long the cluster took to respond to a write. */
+    final Recent writeDelayMillis = new Recent();
+    /** The setting inbox_lease_max_ms, once a lease has exceeded it. */
+    final Recent leaseLimitMillis = new Recent();
     private final HttpClient http;
     private final @Nullable Token token;
     private final AtomicInteger preferred;
@@ -79,10 +83,10 @@ final class Cluster {
     }
 
     /**
-     * Starts one attempt, which the caller must bound and cancel: a request's own timeout does not
+     * Returns one attempt, which the caller must bound and cancel: a request's own timeout does not
      * cover the body. sendAsync would finish in the common pool, which the application may exhaust.
      */
-    Future<HttpResponse<byte[]>> send(String url, Request<?> request) {
+    Callable<HttpResponse<byte[]>> exchange(String url, Request<?> request) {
         HttpRequest.Builder builder = HttpRequest.newBuilder(URI.create(url + request.target + request.stamp.get()))
                 .method(request.method, HttpRequest.BodyPublishers.ofByteArray(request.body))
                 .headers("Accept", "application/json", "User-Agent", "kvonce-java");
@@ -90,7 +94,7 @@ final class Cluster {
         if (token != null) {
             builder.header("Authorization", "Bearer " + token.current());
         }
-        return THREADS.submit(() -> http.send(builder.build(), HttpResponse.BodyHandlers.ofByteArray()));
+        return () -> http.send(builder.build(), HttpResponse.BodyHandlers.ofByteArray());
     }
 
     /** Repeats the report of a handler's outcome in the background, until it returns true. */

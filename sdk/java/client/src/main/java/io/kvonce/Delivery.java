@@ -96,32 +96,37 @@ final class Delivery {
         }
     }
 
+    /** A first grant that is lost to a delay is always replaced, because the next lease may be longer. */
     private Begun beginWithLiveLease() {
         long deadline = Durations.now() + timeoutMillis;
-        for (long now = deadline - timeoutMillis; now < deadline; now = Durations.now()) {
-            Decision decision = begin(deadline - now);
-            if (!decision.isGranted()) {
-                return new Begun(decision.requireCompleted(), null);
-            }
-            Grant grant = new Grant(this, decision, now);
-            if (grant.prepare()) {
-                return new Begun(decision, grant);
+        for (int lostGrants = 0; lostGrants < 2 || Durations.now() < deadline; lostGrants++) {
+            Begun begun = LeaseLength.request(cluster, options, this::begin);
+            if (begun.grant == null || begun.grant.prepare()) {
+                return begun;
             }
         }
         throw KvonceException.notApplied("LEASE_OVER", "the lease expired before it arrived; use a longer one", null);
     }
 
-    private Decision begin(long timeout) {
-        Json fields = contentFields().put("owner", UUID.randomUUID().toString()).put("lease_ms", options.leaseMillis);
+    private Begun begin(long leaseMillis) {
+        Json fields = contentFields().put("owner", UUID.randomUUID().toString()).put("lease_ms", leaseMillis);
         if (!options.rerunnable) {
             fields.put("external", true).put("span_ms", options.windowMillis);
         }
         Request<Decision> request = request("begin", fields);
-        if (options.leaseMillis > 0) { // If a response is lost, the retry must arrive within the lease.
-            request.patienceMillis = Math.max(options.leaseMillis / 3, 250);
+        if (leaseMillis > 0) { // If a response is lost, the retry must arrive within the lease.
+            request.patienceMillis = Math.max(leaseMillis / 3, 250);
         }
+        Decision decision = decide(request);
+        if (!decision.isGranted()) {
+            return new Begun(decision.requireCompleted(), null);
+        }
+        return new Begun(decision, new Grant(this, decision, request.sentAt));
+    }
+
+    private Decision decide(Request<Decision> request) {
         try {
-            return request.call(cluster, timeout);
+            return request.call(cluster, timeoutMillis);
         } catch (KvonceException e) {
             if (e.is("UNCERTAIN")) {
                 String text = e.detail() + "; check the side effect, then run kvclient inbox resolve";
@@ -140,12 +145,16 @@ final class Delivery {
         return new Request<>(kind, "POST", "/v1/inbox/" + call + path, Json.write(fields), Decision::read);
     }
 
-    /** Makes a call about a grant, which an interrupt does not end. */
     Decision call(String call, long fence, Json fields, long timeout) {
+        return grantRequest(call, fence, fields).call(cluster, timeout);
+    }
+
+    /** Returns a request about a grant, which an interrupt does not end. */
+    Request<Decision> grantRequest(String call, long fence, Json fields) {
         Request<Decision> request = request(call, Json.of("fence", fence).putAll(fields));
         request.shielded = true;
         request.urgent = true;
-        return request.call(cluster, timeout);
+        return request;
     }
 
     Json bodyField() {

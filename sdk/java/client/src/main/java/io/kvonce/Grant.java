@@ -32,9 +32,7 @@ final class Grant {
 
     /** Renews a lease that arrived late. If the handler must not start, it gives the grant back. */
     boolean prepare() {
-        if (lease.untilRenewal() == 0) {
-            renewal.extend();
-        }
+        renewal.renewIfLate();
         if (lease.remaining() > 0 && !Thread.currentThread().isInterrupted()) {
             return true;
         }

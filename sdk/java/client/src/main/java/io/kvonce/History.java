@@ -178,6 +178,7 @@ final class History<T> {
                 named(json.get("action"), Action.RETRY), detail, null);
         error.key = json.optionalBytes("key");
         error.stopped = json.flag("stopped");
+        error.limit = json.has("limit") ? json.number("limit") : 0;
         error.retryAfter = Duration.ofMillis(json.has("retry_after_ms") ? json.number("retry_after_ms") : 0);
         return error;
     }

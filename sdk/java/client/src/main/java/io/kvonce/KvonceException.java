@@ -17,6 +17,7 @@ public final class KvonceException extends RuntimeException {
     // These are set before the exception is thrown to the caller.
     int status;
     boolean stopped;
+    long limit; // that the request exceeded, or 0
     Duration retryAfter = Duration.ZERO;
     @Nullable String idempotencyKey;
     byte @Nullable [] key;

@@ -40,7 +40,10 @@ public final class OnceOptions {
         return new OnceOptions(rerunnable, millis, leaseMillis, waitMillis, maxAttempts, mayWrite);
     }
 
-    /** Sets how long a crashed worker blocks the message, instead of the cluster's default. */
+    /**
+     * Sets how long a crashed worker blocks the message, instead of the cluster's default. The lease is
+     * lengthened to at most 45 s while the cluster is too slow for it.
+     */
     public OnceOptions withLease(Duration lease) {
         long millis = Durations.millis("lease", lease);
         return new OnceOptions(rerunnable, windowMillis, millis, waitMillis, maxAttempts, mayWrite);

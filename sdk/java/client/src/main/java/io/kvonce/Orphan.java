@@ -8,6 +8,9 @@ import org.jspecify.annotations.Nullable;
  * ever runs under that owner, so "not sent" is always true.
  */
 final class Orphan {
+    // A busy cluster would respond to no shorter call.
+    private static final long BACKGROUND_MILLIS = 10_000;
+
     private final Delivery delivery;
     private final Request<Decision> begin;
     private @Nullable Decision granted;
@@ -21,8 +24,7 @@ final class Orphan {
     }
 
     void giveBack() {
-        long timeout = Math.min(delivery.timeoutMillis, 5000);
-        if (tryOnce(timeout)) {
+        if (tryOnce(Math.min(delivery.timeoutMillis, 5000))) {
             return;
         }
         begin.urgent = false; // Background retries must leave the slots to renewals.
@@ -30,7 +32,7 @@ final class Orphan {
         long deadline = Durations.now() + Math.max(delivery.options.leaseMillis, 60_000);
         // A node that resumes may apply a queued "begin" just after the first success.
         delivery.cluster.keepReturning(
-                delivery.message, () -> tryOnce(timeout) && ++successes == 2 || Durations.now() > deadline);
+                delivery.message, () -> tryOnce(BACKGROUND_MILLIS) && ++successes == 2 || Durations.now() > deadline);
     }
 
     /** Reports whether the owner now holds no grant. */

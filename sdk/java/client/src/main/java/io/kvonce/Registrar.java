@@ -3,7 +3,6 @@ package io.kvonce;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
@@ -55,6 +54,7 @@ final class Registrar {
 
     private Registration replace(long deadline) {
         Registration registration = register(deadline);
+        registration.restartIfLate(Durations.until(deadline));
         current = registration;
         registration.start();
         try {
@@ -68,13 +68,13 @@ final class Registrar {
 
     private Registration register(long deadline) {
         String secret = HexFormat.of().formatHex(Bytes.token());
-        AtomicReference<Lifetime.Moment> sent = new AtomicReference<>();
+        Lifetime.Moment sent = Lifetime.Moment.now();
         Request<Registration> request = new Request<>(Request.Kind.READ, "POST", "/v1/clients/register?" + query,
-                Bytes.EMPTY, response -> new Registration(cluster, secret, Json.parse(response.body()), sent.get()));
+                Bytes.EMPTY, response -> new Registration(cluster, secret, Json.parse(response.body()), sent));
+        request.registers = true;
         request.headers.put(Registration.SECRET_HEADER, secret);
         request.stamp = () -> {
             checkOpen();
-            sent.set(Lifetime.Moment.now());
             return "";
         };
         try {

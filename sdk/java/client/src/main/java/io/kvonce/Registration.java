@@ -20,9 +20,9 @@ final class Registration {
     final Cluster cluster;
     final String secret;
     final String query;
-    final Lifetime lifetime;
     final Window window;
     final long retryMillis;
+    volatile Lifetime lifetime;
     volatile boolean hasEphemeralKeys;
 
     private final long ttlMillis;
@@ -51,6 +51,25 @@ final class Registration {
     void note(KvonceException error) {
         if (isOver(error)) {
             lifetime.end(error.detail());
+        }
+    }
+
+    /**
+     * Starts a new lifetime if registering used up most of the first. Call it before any other use.
+     * Registering again would be as slow, whereas a keepalive overtakes the cluster's queued writes.
+     */
+    void restartIfLate(long timeoutMillis) {
+        if (lifetime.remaining() > lifetime.sinceRenewal()) {
+            return;
+        }
+        Lifetime.Moment sent = Lifetime.Moment.now();
+        Request<Json> request = request("keepalive");
+        request.stamp = () -> "&first_outstanding=" + window.firstOutstanding();
+        try {
+            request.call(cluster, timeoutMillis);
+            lifetime = new Lifetime(sent, ttlMillis);
+        } catch (KvonceException e) {
+            note(e);
         }
     }
 

@@ -33,21 +33,20 @@ final class Renewal implements Runnable {
         }
     }
 
-    boolean extend() {
-        long sentAt = Durations.now();
-        long timeout = Math.min(lease.remaining(), delivery.timeoutMillis);
-        if (timeout == 0) {
-            return false;
+    /** Started on the remainder of a lease, the handler might be stopped after a side effect. */
+    void renewIfLate() {
+        if (lease.untilRenewal() > 0) {
+            return;
         }
+        boolean extended = extend();
+        if (!extended && renewable) {
+            lease.end();
+        }
+    }
+
+    private boolean extend() {
         try {
-            Json fields = Json.of("lease_ms", delivery.options.leaseMillis);
-            Decision decision = delivery.call("extend", fence, fields, timeout);
-            if (decision.isGranted()) {
-                lease.prolong(sentAt, decision.leaseMillis());
-                return true;
-            } else if (decision.isCompleted()) {
-                lease.end();
-            }
+            return LeaseLength.request(delivery.cluster, delivery.options, this::extendBy);
         } catch (KvonceException e) {
             if (lease.remaining() > 0) {
                 Cluster.warn("cannot renew the lease", delivery.message, e.getMessage());
@@ -59,5 +58,20 @@ final class Renewal implements Runnable {
             }
         }
         return false;
+    }
+
+    private boolean extendBy(long leaseMillis) {
+        long timeout = Math.min(lease.remaining(), delivery.timeoutMillis);
+        if (timeout == 0) {
+            return false;
+        }
+        Request<Decision> request = delivery.grantRequest("extend", fence, Json.of("lease_ms", leaseMillis));
+        Decision decision = request.call(delivery.cluster, timeout);
+        if (decision.isGranted()) {
+            lease.prolong(request.sentAt, decision.leaseMillis());
+        } else if (decision.isCompleted()) {
+            lease.end();
+        }
+        return decision.isGranted();
     }
 }

@@ -21,6 +21,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
@@ -37,6 +38,7 @@ import org.junit.jupiter.api.function.Executable;
 @Timeout(120)
 class ClientTest {
     private static final String GRANTED = "200 {'status':'granted','fence':7,'attempts':1,'lease_ms':3600000}";
+    private static final String PROCESSED = "200 {'status':'processed'}";
     private static final Message MESSAGE = Message.of("m");
     private static final OnceOptions DEFAULTS = OnceOptions.defaults();
 
@@ -67,7 +69,7 @@ class ClientTest {
         if (exchange.getRequestMethod().equals("POST")) {
             requests.put(path, Json.parse(exchange.getRequestBody().readAllBytes()));
         }
-        String usual = path.startsWith("begin") ? GRANTED : "200 {'status':'processed'}";
+        String usual = path.startsWith("begin") ? GRANTED : PROCESSED;
         String reply = replies.getOrDefault(path, () -> usual).get();
         exchange.sendResponseHeaders(Integer.parseInt(reply.substring(0, 3)), 0);
         exchange.getResponseBody().write(reply.substring(4).replace('\'', '"').getBytes(UTF_8));
@@ -180,6 +182,86 @@ class ClientTest {
         });
         client.once("c", MESSAGE, DEFAULTS.withLease(Duration.ofMillis(300)), Attempt::check);
         assertEquals(7, requests.get("complete/c/m").number("fence"));
+    }
+
+    @Test
+    void responseToASlowWriteIsAccepted() {
+        AtomicBoolean first = new AtomicBoolean(true);
+        Semaphore retried = new Semaphore(0);
+        CompletableFuture<String> laterReply = new CompletableFuture<>();
+        replies.put("process/c/m", () -> {
+            if (first.getAndSet(false)) {
+                retried.acquireUninterruptibly();
+                return PROCESSED;
+            }
+            retried.release();
+            return laterReply.join();
+        });
+        try {
+            assertEquals(Receipt.Status.APPLIED, client.process("c", MESSAGE, Txn.of(Op.put("k", "v"))).status());
+        } finally {
+            laterReply.complete(PROCESSED);
+        }
+    }
+
+    @Test
+    void shortLeaseGrowsWithTheDelayUpToTheClustersLimit() {
+        String rejection = "400 {'code':'INVALID_COMMAND','outcome':'not_applied','detail':'lease_ms','limit':1100}";
+        List<Long> leases = new CopyOnWriteArrayList<>();
+        replies.put("process/c/m", () -> afterSleeping(300, PROCESSED));
+        replies.put("begin/c/m", () -> {
+            long lease = requests.get("begin/c/m").number("lease_ms");
+            leases.add(lease);
+            return lease > 1100 ? afterSleeping(300, rejection) : GRANTED;
+        });
+        client.process("c", MESSAGE, Txn.of(Op.put("k", "v")));
+        client.once("c", MESSAGE, DEFAULTS.withLease(Duration.ofSeconds(1)), Attempt::check);
+        assertTrue(leases.get(0) >= 1200, leases::toString);
+        assertEquals(1100, leases.get(leases.size() - 1));
+    }
+
+    @Test
+    void writeWithoutAResponseCountsAsADelay() {
+        CompletableFuture<String> reply = new CompletableFuture<>();
+        replies.put("process/c/m", reply::join);
+        Client hurried = client.withTimeout(Duration.ofMillis(500));
+        assertThrows(KvonceException.class, () -> hurried.process("c", MESSAGE, Txn.of(Op.put("k", "v"))));
+        reply.complete(PROCESSED);
+        client.once("c", MESSAGE, DEFAULTS.withLease(Duration.ofSeconds(1)), Attempt::check);
+        assertTrue(requests.get("begin/c/m").number("lease_ms") > 1000);
+    }
+
+    @Test
+    void lateGrantThatWasNotRenewedIsGivenBack() {
+        AtomicBoolean first = new AtomicBoolean(true);
+        String late = "200 {'status':'granted','fence':1,'attempts':1,'lease_ms':1200}";
+        replies.put("begin/c/m", () -> first.getAndSet(false) ? afterSleeping(500, late) : GRANTED);
+        replies.put("extend/c/m", () -> "507 {'code':'STORAGE_FULL','outcome':'refused'}");
+        client.once("c", MESSAGE, DEFAULTS, attempt -> { });
+        assertEquals(7, requests.get("complete/c/m").number("fence"));
+    }
+
+    @Test
+    void writeThatCannotFinishAfterItsWaitIsNotSent() throws Exception {
+        Cluster cluster = new Cluster(List.of("http://127.0.0.1:" + node.getAddress().getPort()), null, null);
+        cluster.writeDelayMillis.note(2000);
+        cluster.calls.drainPermits();
+        Request<Decision> request = new Request<>(
+                Request.Kind.PROCESS, "POST", "/v1/inbox/process/c/m", Json.write(new Json()), Decision::read);
+        Future<?> call = Cluster.THREADS.submit(
+                () -> Checks.failsWith("UNAVAILABLE", () -> request.call(cluster, 2000)));
+        while (!cluster.calls.hasQueuedThreads() && !call.isDone()) {
+            Thread.sleep(1);
+        }
+        Thread.sleep(300);
+        cluster.calls.release();
+        call.get();
+        assertEquals(Map.of(), requests);
+    }
+
+    private static String afterSleeping(long millis, String reply) {
+        Durations.sleep(millis);
+        return reply;
     }
 
     @Test

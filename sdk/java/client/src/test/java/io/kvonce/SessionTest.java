@@ -33,6 +33,7 @@ class SessionTest {
     private final List<String> requests = new CopyOnWriteArrayList<>();
     private volatile UnaryOperator<String> replies = request -> APPLIED;
     private volatile long ttlMillis = 3_600_000;
+    private volatile long registerDelayMillis;
     private HttpServer node;
     private Client client;
     private Session session;
@@ -57,6 +58,9 @@ class SessionTest {
     private void serve(HttpExchange exchange) throws IOException {
         String request = exchange.getRequestURI() + " " + new String(exchange.getRequestBody().readAllBytes(), UTF_8);
         requests.add(request);
+        if (request.contains("/register")) {
+            Durations.sleep(registerDelayMillis);
+        }
         String registered = "200 {'cluster_id':'c','client_id':'1','window':1,'ttl_ms':" + ttlMillis + "}";
         String reply = request.contains("/register") ? registered : replies.apply(request);
         if (reply.equals(APPLIED) || reply.equals(CANCELLED)) {
@@ -69,6 +73,18 @@ class SessionTest {
 
     private long count(String pattern) {
         return requests.stream().filter(request -> request.matches(".*" + pattern + ".*")).count();
+    }
+
+    @Test
+    void lateRegistrationIsRenewedInsteadOfReplaced() {
+        ttlMillis = 1000;
+        registerDelayMillis = 1000;
+        try {
+            session.put("k", "v");
+        } catch (KvonceException e) { // A stalled machine may use up the new lifetime too.
+            assertEquals("CLIENT_EXPIRED", e.code());
+        }
+        assertTrue(count("/keepalive") > 0, requests::toString);
     }
 
     @Test

@@ -1,0 +1,51 @@
+"""Reusable threads for the blocking client's attempts.
+
+A new thread for each write would add half to its CPU time. ThreadPoolExecutor does not fit, because
+its threads delay the exit of the process, and it accepts no work from an exit handler.
+"""
+
+import threading
+from collections.abc import Callable
+
+_IDLE = 1.0  # a thread exits after this long without work, so nothing has to stop it
+
+
+class Workers:
+    """Runs each function at once. It works only in the process that created it."""
+
+    def __init__(self) -> None:
+        self._idle: list[_Worker] = []
+
+    def start(self, work: Callable[[], None]) -> None:
+        """Raise RuntimeError if no thread can start."""
+        try:
+            worker = self._idle.pop()
+        except IndexError:
+            worker = _Worker(self._idle)
+        worker.assign(work)
+
+
+class _Worker:
+    def __init__(self, idle: "list[_Worker]") -> None:
+        self._idle = idle
+        self._work: list[Callable[[], None]] = []
+        self._assigned = threading.Semaphore(0)
+        threading.Thread(target=self._serve, name="kvonce-attempt", daemon=True).start()
+
+    def assign(self, work: Callable[[], None]) -> None:
+        self._work.append(work)
+        self._assigned.release()
+
+    def _serve(self) -> None:
+        while self._await_work():
+            self._work.pop()()
+            self._idle.append(self)
+
+    def _await_work(self) -> bool:
+        if self._assigned.acquire(timeout=_IDLE):
+            return True
+        try:
+            self._idle.remove(self)
+        except ValueError:  # a caller has just taken this worker
+            return self._assigned.acquire()
+        return False

@@ -39,7 +39,7 @@ type Client struct {
 	locks lockClients
 	// runningHandlers counts the handlers of all consumers.
 	runningHandlers atomic.Int64
-	hiddenLeases    leaseEstimate
+	leaseEstimate   leaseEstimate
 	// throttledLog is for warnings that an overload causes for every message.
 	throttledLog logthrottle.Logger
 	// committing counts the callers of all combiners.

@@ -23,6 +23,9 @@ type ConsumerOption func(*Consumer)
 // the [Grant] and its context, which ends with the lease. Handle renews this lease only with
 // [WithExtension], and does not wait for another worker that holds it. The handler can run again after
 // a lease expires; for side effects, use [WithExternal].
+//
+// While the cluster responds slowly, a renewed lease with d > 0 grows to four times the delay, up to
+// 45 seconds.
 func WithLease(d time.Duration) ConsumerOption {
 	return func(c *Consumer) {
 		c.mode.choose(visibleLease)

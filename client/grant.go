@@ -81,9 +81,17 @@ func (w *worker) acquire(ctx context.Context, m Message, terms leaseTerms) (*Gra
 			return g, nil, nil
 		}
 		w.warnOfLateGrant(&m, resp.leaseRemaining())
-		// If this call fails, the next Begin call reports the message's state.
-		_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true})
+		g.returnLate(ctx)
 	}
+}
+
+// returnLate ends a grant that arrived too late to be used. It outlasts ctx, because an external grant
+// that merely expires makes its message uncertain.
+func (g *Grant) returnLate(ctx context.Context) {
+	ctx, cancel := grace.Extend(ctx)
+	defer cancel()
+	// If this call fails, the next Begin call reports the message's state.
+	_, _ = g.abandon(ctx, &kvoncev1.Abandon{NotSent: true})
 }
 
 func (w *worker) warnOfLateGrant(m *Message, lease time.Duration) {

@@ -106,7 +106,7 @@ func (t *task) waitsForHolder(err error) bool {
 	if !ok || e.Is(ErrStopped) {
 		return false
 	}
-	longestWait := maxHiddenLease
+	longestWait := maxGrownLease
 	if t.worker.mode.kind == noLease { // Each poll can run the handler.
 		longestWait = defaultLease
 	}

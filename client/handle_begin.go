@@ -7,7 +7,6 @@ import (
 
 	"github.com/kvonce/kvonce/client/consume"
 	"github.com/kvonce/kvonce/client/internal/grace"
-	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
 // acquireIfNeeded returns a grant, or a disposition if the handler must not start, as for a duplicate.
@@ -62,20 +61,22 @@ func (t *task) acquireForHandler(ctx context.Context) (*Grant, *Receipt, error) 
 		if renewIfLate(waiting, g) || waiting.Err() != nil {
 			return g, nil, nil
 		}
-		if !g.hasEnded() { // If this call fails, the next Begin call reports the message's state.
-			_, _ = g.abandon(waiting, &kvoncev1.Abandon{NotSent: true})
+		if !g.terms.hidden || !g.hasEnded() { // A hidden grant ends only if it is lost.
+			g.returnLate(waiting)
 		}
 	}
 }
 
-// renewIfLate renews a lease whose first renewal is already due. It reports false if a hidden lease
-// was lost or is still expired. For a visible lease, the grant's context shows that.
+// renewIfLate renews a lease whose first renewal is already due. It reports false if the handler needs
+// another grant. If a visible lease expires meanwhile, the grant's context shows that.
 func renewIfLate(ctx context.Context, g *Grant) bool {
-	if !g.terms.renews || g.untilRenewal() > 0 {
+	switch {
+	case !g.terms.renews || g.untilRenewal() > 0:
 		return true
-	}
-	if g.terms.hidden {
+	case g.terms.hidden:
 		return g.renewLateGrant(ctx)
+	case g.needsLongerLease():
+		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.remaining())
 	defer cancel()

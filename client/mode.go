@@ -37,11 +37,11 @@ func (m mode) isExternal() bool { return m.kind == externalLease }
 
 // leaseTerms describes one request for a grant. The grant keeps them for its later calls.
 type leaseTerms struct {
-	leaseMs uint64 // 0 for the cluster's default
-	// hidden marks a grant that no handler sees. Its duration is chosen for each call, and it stays
-	// active after its lease has expired, so that renewals resume after an outage.
+	leaseMs, windowMs uint64 // as in mode
+	// hidden marks a grant that no handler sees. It stays active after its lease has expired, so that
+	// renewals resume after an outage.
 	hidden bool
-	// renews extends the lease while a handler runs.
+	// renews extends the lease while a handler runs. Such a lease grows while the cluster is slow.
 	renews bool
 	// alone declares that no other handler is active, so that the cluster can attribute a crash to
 	// this message.
@@ -56,7 +56,7 @@ type leaseTerms struct {
 // record a failure, or while an operator holds the message.
 func (m mode) termsFor(inRun bool) leaseTerms {
 	if m.showsLease() {
-		return leaseTerms{leaseMs: m.leaseMs, renews: m.extends || inRun}
+		return leaseTerms{leaseMs: m.leaseMs, windowMs: m.windowMs, renews: m.extends || inRun}
 	}
 	return leaseTerms{hidden: true, renews: true, takesTurns: m.kind == hiddenLease}
 }

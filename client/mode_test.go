@@ -88,10 +88,26 @@ func TestHowAGrantEndsAfterAFailure(t *testing.T) {
 	}
 }
 
-func TestHiddenLeaseFollowsTheDelay(t *testing.T) {
-	for delay, want := range map[time.Duration]time.Duration{
-		0: 5 * time.Second, time.Second: 5 * time.Second, 3 * time.Second: 12 * time.Second, time.Hour: 45 * time.Second,
+func TestRenewedLeaseFollowsTheDelay(t *testing.T) {
+	const second, noLimit = time.Second, time.Hour
+	hidden, visible := leaseTerms{hidden: true, renews: true}, leaseTerms{leaseMs: 10_000, renews: true}
+	for name, c := range map[string]struct {
+		terms        leaseTerms
+		delay, limit time.Duration
+		wantMs       uint64
+	}{
+		"hidden, fast":           {hidden, second, noLimit, 5000},
+		"hidden, slow":           {hidden, 3 * second, noLimit, 12_000},
+		"hidden, stalled":        {hidden, time.Hour, noLimit, 45_000},
+		"hidden, low limit":      {hidden, 0, second, 1000},
+		"visible, fast":          {visible, second, noLimit, 10_000},
+		"visible, slow":          {visible, 6 * second, noLimit, 24_000},
+		"visible, limited":       {visible, 6 * second, 15 * second, 15_000},
+		"visible, over a limit":  {visible, 6 * second, second, 10_000},
+		"short window":           {leaseTerms{leaseMs: 10_000, windowMs: 60_000, renews: true}, 6 * second, noLimit, 15_000},
+		"the cluster's duration": {leaseTerms{renews: true}, 6 * second, noLimit, 0},
+		"not renewed":            {leaseTerms{leaseMs: 10_000}, 6 * second, noLimit, 10_000},
 	} {
-		require.Equal(t, want, hiddenLeaseFor(delay), delay)
+		require.Equal(t, c.wantMs, c.terms.durationMs(c.delay, c.limit), name)
 	}
 }

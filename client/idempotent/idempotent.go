@@ -89,7 +89,8 @@ type Middleware struct {
 	// Rerunnable lets a retry run the handler again after a failure. Set it only if every side
 	// effect is idempotent, or is deduplicated by a downstream system using the result of [Key].
 	Rerunnable bool
-	// Lease is how long a crashed instance blocks retries of its request. The default is 10 s.
+	// Lease is how long a crashed instance blocks retries of its request. The default is 10 s. It
+	// grows while the cluster responds slowly; see [client.WithLease].
 	Lease time.Duration
 	// Wait is how long a retry waits for a running attempt before it gets 409, which most HTTP
 	// clients do not retry. The default is 2 s, and a negative value turns waiting off. For

@@ -11,7 +11,7 @@ const (
 	bulkWindow           = 32
 	defaultLease         = 5 * time.Second
 	lockClientIdle       = time.Minute
-	maxHiddenLease       = 45 * time.Second
+	maxGrownLease        = 45 * time.Second
 	maxLinger            = 10 * time.Millisecond
 	maxSingleHandles     = 16
 	maxWaitForHolder     = time.Minute

@@ -34,7 +34,7 @@ type inboxFixture struct {
 	latency  atomic.Int64 // a time.Duration by which each write to the node is delayed
 	byteTime atomic.Int64 // a further time.Duration for each byte written
 	readTime atomic.Int64 // a time.Duration for each byte read
-	// These are the time.Durations that each inbox call waits before and after it is applied.
+	// These are the time.Durations that each write waits before and after it is applied.
 	queueTime, responseTime atomic.Int64
 	// consumerNames maps each *Consumer from the method Consumer to its name.
 	consumerNames sync.Map
@@ -56,7 +56,7 @@ func (c delayedConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// slowService delays inbox calls, as an overloaded leader does. Keepalives overtake them there too.
+// slowService delays writes, as an overloaded leader does. Keepalives overtake them there too.
 type slowService struct {
 	*service.Service
 	fixture *inboxFixture
@@ -64,9 +64,7 @@ type slowService struct {
 
 func (s slowService) Do(caller transport.Caller, r *kvoncev1.Request, reply func(*kvoncev1.Response)) {
 	queueTime, responseTime := time.Duration(s.fixture.queueTime.Load()), time.Duration(s.fixture.responseTime.Load())
-	command := r.GetWrite().GetCommand()
-	isInboxCall := command.GetInbox() != nil || command.GetProcessBatch() != nil
-	if !isInboxCall || queueTime+responseTime == 0 {
+	if r.GetWrite() == nil || queueTime+responseTime == 0 {
 		s.Service.Do(caller, r, reply)
 		return
 	}

@@ -3,6 +3,8 @@ package nodetest
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strconv"
 	"strings"
 	"sync"
@@ -14,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	. "github.com/kvonce/kvonce/client"
+	"github.com/kvonce/kvonce/client/idempotent"
 	"github.com/kvonce/kvonce/client/internal/sourcetest"
 	"github.com/kvonce/kvonce/client/internal/testclient"
 )
@@ -91,6 +94,67 @@ func TestRunRunsEachHandlerOnceWhileWritesAreSlow(t *testing.T) {
 	})
 }
 
+func TestRenewedVisibleLeaseGrowsWhileWritesAreSlow(t *testing.T) {
+	for name, kind := range map[string]ConsumerOption{
+		"visible": WithExtension(), "external": WithExternal(time.Hour), "at most once": WithExternal(0),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSlowWrites(t, func(t *testing.T, f *inboxFixture, _ time.Duration) {
+				var runs atomic.Int64
+				var calls sync.WaitGroup
+				handler := func(ctx context.Context, _ *Work) ([]byte, error) {
+					runs.Add(1)
+					return nil, sourcetest.Work(ctx, 30*time.Second)
+				}
+				for range 3 {
+					worker := f.otherWorker(WithLease(10*time.Second), WithExtension(), kind)
+					calls.Go(func() { assert.True(t, redeliverUntilAcked(within(t, 5*time.Minute), worker, payment, handler).acked) })
+				}
+				calls.Wait()
+				require.EqualValues(t, 1, runs.Load())
+			})
+		})
+	}
+}
+
+// The first request can run out of time while the client learns the delay.
+func TestMiddlewareServesARetryWhileWritesAreSlow(t *testing.T) {
+	withSlowWrites(t, func(t *testing.T, f *inboxFixture, _ time.Duration) {
+		runs := 0
+		keys := idempotent.New(f.Client, "shop", func(*http.Request) string { return "tenant" })
+		shop := keys.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			runs++
+			w.WriteHeader(http.StatusCreated)
+		}))
+		post := func() int {
+			request, response := httptest.NewRequest(http.MethodPost, "/charges", nil), httptest.NewRecorder()
+			request.Header.Set("Idempotency-Key", "charge-1")
+			shop.ServeHTTP(response, request)
+			return response.Code
+		}
+		require.Contains(t, []int{http.StatusCreated, http.StatusServiceUnavailable}, post())
+		require.Equal(t, http.StatusCreated, post())
+		require.Equal(t, 1, runs)
+	})
+}
+
+func TestLockIsKeptAndHandedOverWhileWritesAreSlow(t *testing.T) {
+	withSlowWrites(t, func(t *testing.T, f *inboxFixture, _ time.Duration) {
+		var holders sync.WaitGroup
+		for range 3 {
+			holders.Go(func() {
+				lock, err := f.Lock(within(t, 5*time.Minute), "l")
+				if assert.NoError(t, err) {
+					assert.NoError(t, sourcetest.Work(lock.Context(), 3*DefaultLockTTL))
+					assert.NoError(t, lock.Unlock(t.Context()))
+				}
+			})
+		}
+		holders.Wait()
+		require.NoError(t, f.Close(t.Context()))
+	})
+}
+
 func TestLongHandlerKeepsItsMessageWhileWritesAreSlow(t *testing.T) {
 	withSlowWrites(t, func(t *testing.T, f *inboxFixture, _ time.Duration) {
 		var runs atomic.Int64
@@ -137,7 +201,7 @@ func TestDefaultLeaseIsShortAgainAfterAnOverload(t *testing.T) {
 		outliveTheOverload := func() {
 			f.queueTime.Store(0)
 			require.Greater(t, f.record(c).Lease, 6*defaultLease)
-			require.LessOrEqual(t, f.record(c).Lease, maxHiddenLease)
+			require.LessOrEqual(t, f.record(c).Lease, maxGrownLease)
 			time.Sleep(time.Minute)
 			require.LessOrEqual(t, f.record(c).Lease, defaultLease)
 		}
@@ -211,7 +275,7 @@ func TestIdleClientForgetsAnOverload(t *testing.T) {
 // Each of its polls would run the handler.
 func TestHandleWithoutALeaseDoesNotWaitForALongLease(t *testing.T) {
 	withInbox(t, func(t *testing.T, f *inboxFixture) {
-		_, _, err := f.Consumer("c", WithLease(maxHiddenLease)).Begin(t.Context(), payment)
+		_, _, err := f.Consumer("c", WithLease(maxGrownLease)).Begin(t.Context(), payment)
 		require.NoError(t, err)
 		var runs int
 		out := handleOnce(t.Context(), f.Consumer("c", WithoutLease()), payment, preceded(func() { runs++ }, returning(errInjected)))

@@ -12,24 +12,38 @@ import (
 
 // A lease counts from when its request was sent, so the wait in a busy cluster's queue uses it up. If
 // a late grant were requested again, no handler would start, and each retry would lengthen the queue.
-// The duration of a hidden lease therefore follows the delay that the client has last seen.
+// The duration of a renewed lease therefore follows the delay that the client has last seen.
 
 const (
 	// defaultLease is short, so that a worker's crash does not block a message for long.
 	defaultLease = 5 * time.Second
-	// maxHiddenLease lets a duplicate outwait a crashed worker within maxWaitForHolder.
-	maxHiddenLease = 45 * time.Second
+	// maxGrownLease lets a duplicate outwait a crashed worker within maxWaitForHolder.
+	maxGrownLease = 45 * time.Second
 	// delaysPerLease lets a grant arrive before its first renewal is due, at a third of its lease.
 	delaysPerLease = 4
+	// leasesPerWindow leaves most of an idempotency window for renewals and retries.
+	leasesPerWindow = 4
 	// leaseMemory is how long a delay or a limit that the client has seen affects its leases.
 	leaseMemory = time.Minute
 )
 
-func hiddenLeaseFor(delay time.Duration) time.Duration {
-	return min(max(defaultLease, delaysPerLease*delay), maxHiddenLease)
+// durationMs returns the lease to request while calls take the given delay, and the cluster grants at
+// most limit. It is never shorter than a lease that the user has chosen.
+func (t leaseTerms) durationMs(delay, limit time.Duration) uint64 {
+	needed := min(delaysPerLease*delay, maxGrownLease)
+	if t.hidden {
+		needed = max(needed, defaultLease)
+	} else if !t.renews || t.leaseMs == 0 {
+		return t.leaseMs
+	}
+	neededMs := uint64(min(needed, limit).Milliseconds())
+	if t.windowMs > 0 {
+		neededMs = min(neededMs, t.windowMs/leasesPerWindow)
+	}
+	return max(t.leaseMs, neededMs)
 }
 
-// leaseEstimate chooses the duration of a client's hidden leases.
+// leaseEstimate is what a client knows for choosing the duration of its leases.
 type leaseEstimate struct {
 	mu           sync.Mutex
 	delay, limit recentDuration
@@ -52,11 +66,10 @@ func (r recentDuration) or(fallback time.Duration) time.Duration {
 	return fallback
 }
 
-func (e *leaseEstimate) leaseMs() uint64 {
+func (e *leaseEstimate) leaseMs(terms leaseTerms) uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	lease := min(hiddenLeaseFor(e.delay.or(0)), e.limit.or(maxHiddenLease))
-	return uint64(lease.Milliseconds())
+	return terms.durationMs(e.delay.or(0), e.limit.or(maxGrownLease))
 }
 
 func (e *leaseEstimate) noteDelay(delay time.Duration) {
@@ -73,13 +86,11 @@ func (e *leaseEstimate) noteLimit(limit time.Duration) {
 
 // requestLease calls send, which is a Begin or Extend call, with the duration that the terms ask for.
 func (w *worker) requestLease(terms leaseTerms, send func(leaseMs uint64) (inboxResponse, error)) (inboxResponse, error) {
-	if !terms.hidden {
-		return send(terms.leaseMs)
-	}
-	estimate := &w.client.hiddenLeases
-	resp, err := send(estimate.leaseMs())
-	if limitMs := exceededLeaseLimit(err); limitMs > 0 {
-		estimate.noteLimit(between(0, limitMs))
+	estimate := &w.client.leaseEstimate
+	askedMs := estimate.leaseMs(terms)
+	resp, err := send(askedMs)
+	if limitMs := exceededLeaseLimit(err); terms.leaseMs <= limitMs && limitMs < askedMs && limitMs > 0 {
+		estimate.noteLimit(between(0, limitMs)) // It is inbox_lease_max_ms.
 		resp, err = send(limitMs)
 	}
 	// A duplicate learns the delay too, so that it can keep a message that it takes over.
@@ -89,14 +100,21 @@ func (w *worker) requestLease(terms leaseTerms, send func(leaseMs uint64) (inbox
 	return resp, err
 }
 
-// exceededLeaseLimit returns the limit that a Begin or Extend call has exceeded, or 0. For a hidden
-// lease, that can only be inbox_lease_max_ms.
+// exceededLeaseLimit returns the limit that a Begin or Extend call has exceeded, or 0.
 func exceededLeaseLimit(err error) uint64 {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.Code != convert.Code(kvoncev1.Code_INVALID_COMMAND) {
 		return 0
 	}
 	return e.Limit
+}
+
+// needsLongerLease reports whether a renewal would arrive after the lease has expired, and a new grant
+// would last longer.
+func (g *Grant) needsLongerLease() bool {
+	lease := g.leaseDuration()
+	nextLease := between(0, g.worker.client.leaseEstimate.leaseMs(g.terms))
+	return g.remaining() < lease/2 && nextLease > lease
 }
 
 // renewLateGrant renews a hidden lease before its handler starts, until a renewal arrives in time. The

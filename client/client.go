@@ -40,6 +40,7 @@ type Client struct {
 	// runningHandlers counts the handlers of all consumers.
 	runningHandlers atomic.Int64
 	leaseEstimate   leaseEstimate
+	admissions      admissions
 	// throttledLog is for warnings that an overload causes for every message.
 	throttledLog logthrottle.Logger
 	// committing counts the callers of all combiners.

@@ -21,7 +21,7 @@ func (t *task) acquireIfNeeded(ctx context.Context) (*Grant, *disposition) {
 		return nil, nil
 	}
 	t.unrecorded = nil
-	g, done, err := t.acquireForHandler(ctx)
+	g, done, err := t.acquireWhenAdmitted(ctx)
 	switch {
 	case done != nil:
 		return nil, new(t.dispose(*done, nil))

@@ -1,0 +1,61 @@
+package client
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestAdmissionLimitFollowsTheWaitForGrants(t *testing.T) {
+	const ms = time.Millisecond
+	none, limited := admissionLimit{fastest: ms}, admissionLimit{requests: 100, fastest: ms}
+	for name, c := range map[string]struct {
+		limit             admissionLimit
+		took              time.Duration
+		inFlight, waiting int
+		want              float64
+	}{
+		"fast":                 {none, 100 * ms, 1000, 0, 0},
+		"distant":              {admissionLimit{fastest: 400 * ms}, 500 * ms, 1000, 0, 0},
+		"slow":                 {none, 300 * ms, 1000, 0, 999.5},
+		"slow from the start":  {admissionLimit{}, 2 * time.Second, 1000, 0, 999.5},
+		"slow with few calls":  {none, time.Minute, 1, 0, minAdmitted},
+		"still slow":           {limited, 300 * ms, 1000, 50, 99.5},
+		"fast, with a backlog": {limited, ms, 100, 50, 100.5},
+		"recovered":            {limited, ms, 100, 0, 0},
+	} {
+		require.InDelta(t, c.want, c.limit.after(c.took, c.inFlight, c.waiting).requests, 0, name)
+	}
+}
+
+func TestAdmissionsLetABacklogEnterInOrderOrAtHalfOfItsTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := &admissions{limit: admissionLimit{requests: 1}}
+		first := a.enter(t.Context())
+		var lastAdmitted atomic.Int64
+		for place := range int64(2) {
+			go func() {
+				a.enter(t.Context())
+				lastAdmitted.Store(place + 1)
+			}()
+			synctest.Wait()
+		}
+
+		hurried, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		entered := a.enter(hurried)
+		require.Equal(t, 5*time.Second, entered.Sub(first))
+		a.leave(entered, false)
+
+		for want := range int64(3) {
+			synctest.Wait()
+			require.Equal(t, want, lastAdmitted.Load())
+			a.leave(first, false)
+		}
+		require.Zero(t, a.inFlight)
+	})
+}

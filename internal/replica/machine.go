@@ -146,16 +146,26 @@ func (m *machine) applyWhenStored(logs []*raft.Log, responses []any) error {
 		return err
 	}
 	m.followers.AnnounceCommit()
+	prefetchTime := m.callBeforeApply(logs)
+	if m.archiver != nil {
+		prefetchTime += m.archiver.prepare(logs)
+	}
+	return m.applyAndPublish(logs, responses, prefetchTime)
+}
+
+// callBeforeApply returns the time that the calls took, so that a simulated slow leader limits its
+// entries as a real one does.
+func (m *machine) callBeforeApply(logs []*raft.Log) time.Duration {
+	if m.beforeApply == nil {
+		return 0
+	}
+	began := time.Now()
 	for _, entry := range logs {
-		if m.beforeApply != nil && entry.Type == raft.LogCommand {
+		if entry.Type == raft.LogCommand {
 			m.beforeApply(entry.Data)
 		}
 	}
-	var prefetchTime time.Duration
-	if m.archiver != nil {
-		prefetchTime = m.archiver.prepare(logs)
-	}
-	return m.applyAndPublish(logs, responses, prefetchTime)
+	return time.Since(began)
 }
 
 // applyAndPublish applies the entries and publishes the resulting view. If the archive fails, an

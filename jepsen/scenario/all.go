@@ -47,7 +47,7 @@ func All() []*Scenario {
 		upgrade(), stranger(), changeInDoubt(), succession(), recovery(),
 		archiveDisks(), archiveGenerations(), archiveCopy(), archiveDamage(), archiveTransfer(),
 		watchResets(), pausedHolders(),
-		batchLimits(), oneAddress(), fleetFailover(),
+		batchLimits(), slowCluster(), oneAddress(), fleetFailover(),
 	}
 }
 

@@ -50,7 +50,7 @@ func (m *harness) startBackground(traffic context.Context) (*background, error) 
 		// The pace is slow, because the nodes archive after every few messages.
 		b.batches = &workload.Batches{Recorder: m.recorder, Seed: m.options.Seed, Open: open, Pause: 400 * time.Millisecond,
 			Journal: filepath.Join(m.cluster.Nodes()[0].Dir(), "batches.journal")}
-		b.batches.Start(traffic, workload.PlainSender, workload.JournalSender, workload.HandleSender)
+		b.batches.Start(traffic, workload.PlainSender, workload.JournalSender, workload.HandleSender, workload.LeaseSender)
 	}
 	if m.scenario.Expect.Bookings > 0 {
 		b.entries = &workload.Entries{Recorder: m.recorder, Seed: m.options.Seed, Open: open, Pause: 400 * time.Millisecond,

@@ -8,10 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/kvonce/kvonce/client"
 	"github.com/kvonce/kvonce/internal/testkit/slow"
+	"github.com/kvonce/kvonce/jepsen/workload"
 )
 
 // The limits are loose, because runs differ. The tests of package client have exact ones.
@@ -59,3 +61,61 @@ func offerIncrements(w *world, clients []*client.Client, rate, seconds int) (app
 	callers.Wait()
 	return outcomes[client.Applied].Load(), outcomes[client.Unknown].Load()
 }
+
+// slowWrites is the capacity of the cluster of workersOfSlowCluster, in writes per second.
+const slowWrites = 250
+
+// workersOfSlowCluster returns clients whose writes the leader has measured. It would otherwise put
+// seconds of their work into its first entry.
+func workersOfSlowCluster(w *world) (workers []*client.Client) {
+	w.leader().slow(time.Second / slowWrites)
+	for range 3 {
+		worker := w.client()
+		for range 10 {
+			_, err := worker.Put(w.t.Context(), "warm-up", nil)
+			require.NoError(w.t, err)
+		}
+		workers = append(workers, worker)
+	}
+	return workers
+}
+
+func TestDefaultHandlerWorksOffABurstOnASlowCluster(t *testing.T) {
+	slow.Test(t)
+	const messages = 1000
+	simulate(t, func(w *world) {
+		burst := workload.Burst{Workers: workersOfSlowCluster(w), Messages: messages}
+		result, err := burst.Run(w.t.Context(), 90*time.Second)
+		require.NoError(w.t, err)
+		require.Zero(w.t, result.Failures, result.LastError)
+		require.Equal(w.t, messages, result.Applied)
+		require.Greater(w.t, result.LongestGrant, 5*time.Second, "a grant outwaits the shortest default lease")
+		// The first leases are short, and can expire while their completions wait behind the burst.
+		require.Less(w.t, result.Runs, messages*3/2)
+	})
+}
+
+func TestDefaultHandlerKeepsItsRateUnderFiveTimesTheCapacity(t *testing.T) {
+	slow.Test(t)
+	const capacity, seconds = slowWrites / 2, 10 // Each message takes two writes.
+	simulate(t, func(w *world) {
+		var consumers []*client.Consumer
+		for _, worker := range workersOfSlowCluster(w) {
+			consumers = append(consumers, worker.Consumer("c"))
+		}
+		var handled atomic.Int64
+		var callers sync.WaitGroup
+		for i := range 5 * capacity * seconds {
+			time.Sleep(time.Second / (5 * capacity))
+			callers.Go(func() {
+				_, err := consumers[i%len(consumers)].Handle(w.t.Context(), client.Message{Key: fmt.Sprint(i)}, doNothing)
+				assert.NoError(w.t, err)
+				handled.Add(1)
+			})
+		}
+		assert.Greater(w.t, float64(handled.Load()), 0.8*capacity*seconds)
+		callers.Wait()
+	})
+}
+
+func doNothing(context.Context, *client.Work) ([]byte, error) { return nil, nil }

@@ -27,7 +27,7 @@ func (s *batchSender) consume(ctx context.Context, c *client.Client, all []histo
 			}
 		})})
 	}
-	consumer := c.Consumer(batchConsumer, client.WithoutLease())
+	consumer := c.Consumer(batchConsumer)
 	err := consumer.Run(ctx, &source, func(_ context.Context, w *client.Work) ([]byte, error) {
 		entry := []byte(history.BatchEntry(w.Message.Sequence, op.ID))
 		w.Txn.Then(client.OpAppend(w.Message.Entity, entry))

@@ -170,3 +170,16 @@ def test_a_write_without_a_response_counts_as_a_delay(clock):
     inbox.delay = 9
     clock.run(inbox.client.once("c", "second", lambda _: None, lease=10))
     assert inbox.leases() == [pytest.approx(40_000, abs=1)]
+
+
+def test_the_blocking_client_needs_no_thread_while_writes_are_quick(clock):
+    def respond(_):
+        in_callers_thread.append(threading.current_thread() is threading.main_thread())
+        clock.now += response_times.pop(0)
+        return ok(value=1)
+
+    in_callers_thread, response_times = [], [0.01, 0.01, 2, 0.01]
+    client = Nodes(respond).client()
+    for _ in range(4):
+        client.increment("n")
+    assert in_callers_thread == [False, True, True, False]

@@ -147,6 +147,7 @@ class _Call(Generic[T]):
         self._limit = max(usual_limit, _DELAYS_PER_ATTEMPT * cluster.delay_of(request))
         self._in_flight: dict[InFlight, tuple[str, float]] = {}  # with the node and the start
         self._final: tuple[T] | KvonceError | None = None
+        self._is_first = True
         self._only_slow = True  # no node has responded, and no connection has failed
 
     def run(self) -> Flow[T]:
@@ -189,7 +190,14 @@ class _Call(Generic[T]):
     def _step(self, url: str, remaining: float) -> Send:
         request, limit = self._request, min(self._limit, remaining)
         timeout, patience = (remaining, limit) if request.is_write else (limit, None)
-        return Send(self._build(url), timeout, request.protected, patience, self._deadline, tuple(self._in_flight))
+        earlier, likely_quick = tuple(self._in_flight), self._is_likely_quick()
+        self._is_first = False
+        return Send(self._build(url), timeout, request.protected, patience, self._deadline, earlier, likely_quick)
+
+    def _is_likely_quick(self) -> bool:
+        """A request with its own patience is for a short lease, so its response must never be dropped."""
+        latest_was_quick = self._cluster.write_delay.get(math.inf) < self._limit / 10
+        return self._is_first and latest_was_quick and self._request.patience == math.inf
 
     def _build(self, url: str) -> httpx.Request:
         request = self._request

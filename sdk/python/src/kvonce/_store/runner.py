@@ -80,7 +80,11 @@ class Runner:
         if isinstance(step, Collect):
             _wait_for_first(step.attempts, step.timeout)
             return None
-        return self._send(step) if step.patience is None else self._send_in_background(step, step.patience)
+        if step.patience is None:
+            return self._send(step)
+        if step.likely_quick:
+            return self._send(replace(step, timeout=step.patience))
+        return self._send_in_background(step, step.patience)
 
     def _spawn(self, step: Spawn) -> None:
         slots = self._spawn_slots[step.awaited]

@@ -109,12 +109,9 @@ func exceededLeaseLimit(err error) uint64 {
 	return e.Limit
 }
 
-// needsLongerLease reports whether a renewal would arrive after the lease has expired, and a new grant
-// would last longer.
-func (g *Grant) needsLongerLease() bool {
-	lease := g.leaseDuration()
-	nextLease := between(0, g.worker.client.leaseEstimate.leaseMs(g.terms))
-	return g.remaining() < lease/2 && nextLease > lease
+// nextLease returns the duration that requestLease would ask for now.
+func (w *worker) nextLease(terms leaseTerms) time.Duration {
+	return between(0, w.client.leaseEstimate.leaseMs(terms))
 }
 
 // renewLateGrant renews a hidden lease before its handler starts, until a renewal arrives in time. The

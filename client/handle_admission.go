@@ -16,15 +16,15 @@ import (
 const (
 	// minAdmitted requests may be in flight however slow the cluster is.
 	minAdmitted = 16
-	// A grant is slow if it takes tolerableWait longer than the fastest one, or takes alwaysSlow.
+	// tolerableWait is how much longer a grant may take than it does without a backlog.
 	tolerableWait = 250 * time.Millisecond
-	alwaysSlow    = time.Second
 )
 
 // admissionLimit is the number of requests for grants that may be in flight. Its zero value is no limit.
 type admissionLimit struct {
 	requests float64
-	fastest  time.Duration
+	// baseline is the time that a grant takes without a backlog of this client.
+	baseline time.Duration
 }
 
 func (l admissionLimit) admits(inFlight int) bool {
@@ -35,9 +35,12 @@ func (l admissionLimit) admits(inFlight int) bool {
 // backlog.
 func (l admissionLimit) after(took time.Duration, inFlight, waiting int) admissionLimit {
 	const step = 0.5
-	l.fastest = min(cmp.Or(l.fastest, took), took)
+	hasBacklog := inFlight > minAdmitted
+	if !hasBacklog || l.baseline == 0 || took < l.baseline {
+		l.baseline = took
+	}
 	switch {
-	case took > min(l.fastest+tolerableWait, alwaysSlow):
+	case took > l.baseline+tolerableWait:
 		current := cmp.Or(l.requests, float64(inFlight))
 		l.requests = max(current-step, minAdmitted)
 	case waiting > 0:

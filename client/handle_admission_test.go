@@ -12,7 +12,7 @@ import (
 
 func TestAdmissionLimitFollowsTheWaitForGrants(t *testing.T) {
 	const ms = time.Millisecond
-	none, limited := admissionLimit{fastest: ms}, admissionLimit{requests: 100, fastest: ms}
+	none, limited := admissionLimit{baseline: ms}, admissionLimit{requests: 100, baseline: ms}
 	for name, c := range map[string]struct {
 		limit             admissionLimit
 		took              time.Duration
@@ -20,10 +20,12 @@ func TestAdmissionLimitFollowsTheWaitForGrants(t *testing.T) {
 		want              float64
 	}{
 		"fast":                 {none, 100 * ms, 1000, 0, 0},
-		"distant":              {admissionLimit{fastest: 400 * ms}, 500 * ms, 1000, 0, 0},
+		"distant":              {admissionLimit{baseline: 400 * ms}, 500 * ms, 1000, 0, 0},
 		"slow":                 {none, 300 * ms, 1000, 0, 999.5},
-		"slow from the start":  {admissionLimit{}, 2 * time.Second, 1000, 0, 999.5},
-		"slow with few calls":  {none, time.Minute, 1, 0, minAdmitted},
+		"the first response":   {admissionLimit{}, 2 * time.Second, 1000, 0, 0},
+		"slow with few calls":  {none, time.Minute, 1, 0, 0},
+		"at the minimum":       {admissionLimit{requests: minAdmitted, baseline: ms}, time.Minute, 100, 50, minAdmitted},
+		"slow without a queue": {admissionLimit{requests: minAdmitted, baseline: ms}, time.Minute, minAdmitted, 50, minAdmitted + 0.5},
 		"still slow":           {limited, 300 * ms, 1000, 50, 99.5},
 		"fast, with a backlog": {limited, ms, 100, 50, 100.5},
 		"recovered":            {limited, ms, 100, 0, 0},

@@ -58,7 +58,7 @@ func (t *task) acquireForHandler(ctx context.Context) (*Grant, *Receipt, error) 
 		}
 		g.parent = ctx // an interruption does not cancel a running handler
 		// After an interruption, admit returns the grant unused.
-		if renewIfLate(waiting, g) || waiting.Err() != nil {
+		if renewIfLate(waiting, g) || waiting.Err() != nil || interruptionOf(t.interrupts()) != nil {
 			return g, nil, nil
 		}
 		if !g.terms.hidden || !g.hasEnded() { // A hidden grant ends only if it is lost.
@@ -68,20 +68,20 @@ func (t *task) acquireForHandler(ctx context.Context) (*Grant, *Receipt, error) 
 }
 
 // renewIfLate renews a lease whose first renewal is already due. It reports false if the handler needs
-// another grant. If a visible lease expires meanwhile, the grant's context shows that.
+// another grant.
 func renewIfLate(ctx context.Context, g *Grant) bool {
-	switch {
-	case !g.terms.renews || g.untilRenewal() > 0:
+	if !g.terms.renews || g.untilRenewal() > 0 {
 		return true
-	case g.terms.hidden:
-		return g.renewLateGrant(ctx)
-	case g.needsLongerLease():
-		return false
 	}
+	if g.terms.hidden {
+		return g.renewLateGrant(ctx)
+	}
+	nextIsLonger := g.worker.nextLease(g.terms) > g.leaseDuration()
 	ctx, cancel := context.WithTimeout(ctx, g.remaining())
 	defer cancel()
 	_ = g.Extend(ctx)
-	return true
+	// Another grant of the same duration would end in the same way, so admit reports this one's end.
+	return !g.hasEnded() || !nextIsLonger
 }
 
 func (t *task) terms() leaseTerms {

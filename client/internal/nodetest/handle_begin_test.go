@@ -77,7 +77,7 @@ func TestLateGrantIsRenewedBeforeTheHandlerStarts(t *testing.T) {
 		delayGrant := WithObserver(func(d Decision) {
 			switch d.Call {
 			case "begin":
-				<-time.After(shortLease * 2 / 5)
+				<-time.After(shortLease * 3 / 4)
 			case "extend":
 				renewed.Store(true)
 			}

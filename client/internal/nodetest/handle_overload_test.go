@@ -283,3 +283,75 @@ func TestHandleWithoutALeaseDoesNotWaitForALongLease(t *testing.T) {
 		require.Equal(t, 1, runs)
 	})
 }
+
+// Without the entity's lease, the next message would overtake this one, and make it stale.
+func TestLateVisibleGrantIsKeptIfItsRenewalArrivesInTime(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		c := f.Consumer("c", WithLease(10*time.Second), WithExtension(), WithExternal(time.Hour))
+		f.store("registers", "the client")
+		f.responseTime.Store(int64(5500 * time.Millisecond))
+		time.AfterFunc(time.Second, func() { f.responseTime.Store(int64(time.Second)) })
+		var runs atomic.Int64
+		var calls sync.WaitGroup
+		for _, m := range []Message{{Key: "a", Entity: "e", Sequence: 1}, {Key: "b", Entity: "e", Sequence: 2}} {
+			calls.Go(func() { redeliverUntilAcked(within(t, time.Minute), c, m, countingRuns(&runs, 0)) })
+			time.Sleep(6 * time.Second)
+		}
+		calls.Wait()
+		require.EqualValues(t, 2, runs.Load())
+	})
+}
+
+func TestStoppedRunDoesNotReplaceALateGrant(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		var begins atomic.Int64
+		c := f.Consumer("c", WithLease(shortLease), WithExternal(0), countingCalls("begin", &begins))
+		source := sourcetest.New(t)
+		source.Publish("m", 1, Envelope{})
+		f.store("registers", "the client")
+		f.queueTime.Store(int64(shortLease - 100*time.Millisecond))
+		require.NoError(t, c.Run(within(t, 100*time.Millisecond), source, countMessage))
+		require.EqualValues(t, 1, begins.Load())
+	})
+}
+
+func TestLastingLatencyDoesNotLimitConcurrentHandles(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		const callers, rounds, latency = 200, 20, 300 * time.Millisecond
+		c := f.Consumer("c")
+		for _, key := range []string{"registers", "fast"} {
+			f.queueTime.Store(int64(time.Millisecond))
+			require.NoError(t, handleOnce(t.Context(), c, Message{Key: key}, returning(nil)).err)
+		}
+		f.queueTime.Store(int64(latency))
+		start := time.Now()
+		var calls sync.WaitGroup
+		for caller := range callers {
+			calls.Go(func() {
+				for round := range rounds {
+					_, err := c.Handle(t.Context(), Message{Key: fmt.Sprint(caller, "/", round)}, returning(nil))
+					assert.NoError(t, err)
+				}
+			})
+		}
+		calls.Wait()
+		const unlimited = rounds * 2 * latency
+		require.Less(t, time.Since(start), unlimited*3/2)
+	})
+}
+
+func TestSlowGrantsWithoutABacklogDelayNoCall(t *testing.T) {
+	withInbox(t, func(t *testing.T, f *inboxFixture) {
+		c := f.Consumer("c")
+		f.queueTime.Store(int64(1200 * time.Millisecond))
+		require.NoError(t, handleOnce(t.Context(), c, payment, countMessage).err)
+		var calls sync.WaitGroup
+		for i := range 100 {
+			calls.Go(func() {
+				_, err := c.Handle(within(t, 2*time.Second), Message{Key: strconv.Itoa(i)}, countMessage)
+				assert.NoError(t, err)
+			})
+		}
+		calls.Wait()
+	})
+}

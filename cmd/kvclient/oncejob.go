@@ -45,6 +45,7 @@ func (j *job) run(ctx context.Context) error {
 	if err != nil {
 		return j.notGranted(err)
 	}
+	starting.Renew() // On a slow cluster, the steps together take longer than --timeout.
 	if receipt != nil {
 		j.skip(starting, c.Inbox())
 		return nil
@@ -52,6 +53,7 @@ func (j *job) run(ctx context.Context) error {
 	if err := j.extendRetention(starting, c.Inbox()); err != nil {
 		return j.recordFailure(grant, supervise.NotStarted(exitUnavailable, err))
 	}
+	starting.Renew()
 	lease := &jobLease{grant: grant, duration: j.lease, renewed: requested}
 	if err := lease.renewIfDue(starting); err != nil {
 		return j.recordFailure(grant, supervise.NotStarted(exitUnavailable, err))

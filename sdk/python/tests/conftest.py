@@ -1,6 +1,7 @@
 import asyncio
 import selectors
 import threading
+from concurrent.futures import FIRST_COMPLETED, wait
 
 import kvonce
 import pytest
@@ -88,4 +89,6 @@ def clock(monkeypatch):
     clock = Clock()
     for module in (_cluster, _lease, _once, _pool, _recent, _runner):
         monkeypatch.setattr(module, "time", clock)
+    # An attempt's thread runs in real time, in which a stalled machine must not make it slow.
+    monkeypatch.setattr(_runner, "_wait_for_first", lambda attempts, _: wait(attempts, 120, FIRST_COMPLETED))
     return clock

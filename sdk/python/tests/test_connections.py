@@ -85,6 +85,21 @@ def test_a_stalled_handshake_counts_as_not_sent(kind):
         assert caught.value.outcome == "not_applied"
 
 
+def test_an_attempt_that_stalls_before_it_connects_counts_as_not_sent(monkeypatch):
+    def stall(_):
+        call_ended.wait(120)
+        raise httpx.ConnectError("connection refused")
+
+    call_ended = threading.Event()
+    monkeypatch.setattr(runner, "transport_options", stall)
+    try:
+        with pytest.raises(kvonce.UnavailableError) as caught:
+            kvonce.Client("http://127.0.0.1:1", timeout=0.3).increment("n")
+    finally:
+        call_ended.set()
+    assert caught.value.outcome == "not_applied"
+
+
 def test_a_cancelled_handshake_closes_its_socket():
     async def cancel_caller(reader, writer):
         await reader.read(1)

@@ -3,6 +3,8 @@
 import asyncio
 import collections
 import json
+import subprocess
+import sys
 import threading
 
 import httpx
@@ -10,7 +12,7 @@ import kvonce
 import pytest
 from kvonce._store import cluster as _cluster
 from kvonce.asgi import IdempotencyMiddleware
-from support import URLS, Nodes, granted, inbox_call, ok, problem
+from support import BUSY, URLS, Nodes, frozen, granted, inbox_call, ok, problem
 
 DEADLINE = 120
 delays = pytest.mark.parametrize("delay", [3.1, 6, 9])
@@ -41,6 +43,14 @@ class SlowInbox:
             rejection = {"code": "INVALID_COMMAND", "outcome": "not_applied", "detail": "lease_ms exceeds the limit"}
             return httpx.Response(400, json=rejection | {"limit": self._max_lease_ms})
         return granted(fields["lease_ms"] or 60_000)
+
+
+def after(seconds, reply):
+    async def delayed(_):
+        await asyncio.sleep(seconds)
+        return reply
+
+    return delayed
 
 
 async def work(attempt):
@@ -183,3 +193,39 @@ def test_the_blocking_client_needs_no_thread_while_writes_are_quick(clock):
     for _ in range(4):
         client.increment("n")
     assert in_callers_thread == [False, True, True, False]
+
+
+def test_a_grant_for_a_retry_is_used_although_the_slow_attempt_found_a_holder(clock):
+    """Nobody would end that grant, so the message would become uncertain."""
+    nodes = Nodes(begin=[after(4, problem(409, "IN_PROGRESS", "not_applied")), after(4, granted())])
+    client = nodes.client(kvonce.AsyncClient)
+    assert clock.run(client.once("c", "k", lambda attempt: attempt.fence, wait=0)) == 7
+
+
+def test_a_frozen_node_does_not_delay_the_report_of_a_holder(clock):
+    nodes = Nodes(begin=[frozen, problem(409, "IN_PROGRESS", "not_applied")])
+    with pytest.raises(kvonce.InProgressError):
+        clock.run(nodes.client(kvonce.AsyncClient).once("c", "k", pytest.fail, wait=0))
+    assert clock.now == pytest.approx(3)
+
+
+def test_a_call_ends_if_a_slow_attempt_makes_the_last_endpoint_unusable(clock):
+    nodes = Nodes(after(4, httpx.Response(413, text="too large for the proxy")), BUSY)
+    client = kvonce.AsyncClient(URLS[0], transport=httpx.MockTransport(nodes))
+    with pytest.raises(kvonce.OutcomeUnknownError):
+        clock.run(asyncio.wait_for(client.increment("n"), 5))
+
+
+def test_a_finalizer_can_write_while_the_interpreter_exits():
+    program = f"""
+import httpx, kvonce
+
+class Owner:
+    client = kvonce.Client({URLS}, transport=httpx.MockTransport(lambda _: httpx.Response(200, json=dict(value=1))))
+
+    def __del__(self):
+        print(self.client.increment("n"))
+
+owner = Owner()
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], text=True, timeout=DEADLINE) == "1\n"

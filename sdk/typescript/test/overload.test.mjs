@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 
 import { NotSent } from "kvonce";
 
-import { after, failure, fakeClient, inTurn, json, problem, sleep, timedTest } from "./fake.mjs";
+import { after, failure, fakeClient, frozen, inTurn, json, problem, sleep, timedTest } from "./fake.mjs";
 
 const TXN = { then: [{ increment: { key: "n", by: 1 } }] };
 
@@ -125,4 +125,20 @@ timedTest("a write without a response counts as a delay", async () => {
   inbox.delayMs = 9000;
   await inbox.client.once("c", "second", () => null, { leaseMs: 10_000 });
   assert.deepEqual(inbox.leases, [40_000]);
+});
+
+timedTest("a grant for a retry is used although the slow attempt found a holder", async () => {
+  const responders = {
+    begin: inTurn(after(4000, problem(409, "IN_PROGRESS", "not_applied")), after(4000, grant(60_000))),
+    complete: json({ status: "processed", result: "" }),
+  };
+  const { client } = fakeClient((request) => responders[request.path.split("/")[3]](request));
+  assert.equal(await client.once("c", "k", ({ fence }) => fence, { waitMs: 0 }), 7);
+});
+
+timedTest("a frozen node does not delay the report of a holder", async () => {
+  const { client } = fakeClient(inTurn(frozen, problem(409, "IN_PROGRESS", "not_applied")));
+  const start = performance.now();
+  const error = await failure(client.once("c", "k", assert.fail, { waitMs: 0 }));
+  assert.deepEqual([error.code, performance.now() - start], ["IN_PROGRESS", 3000]);
 });

@@ -34,6 +34,7 @@ export class Call<T> {
   readonly #inFlight = new Set<AbortController>();
   /** Aborts when the call has a final response or ends, which interrupts every wait. */
   readonly #over = new AbortController();
+  #latest: AbortController | undefined;
   #final: AttemptResult<T> | undefined;
   /** Whether no node has responded, and no connection has failed. */
   onlySlow = true;
@@ -86,6 +87,7 @@ export class Call<T> {
 
   async #attempt(endpoint: string, attempt: AbortController): Promise<void> {
     this.#inFlight.add(attempt);
+    this.#latest = attempt;
     const result = await this.#send(endpoint, attempt.signal);
     if (this.#over.signal.aborted) return;
     this.#inFlight.delete(attempt);
@@ -100,9 +102,14 @@ export class Call<T> {
     if (this.#final && !this.#awaitsGrant()) this.#end();
   }
 
-  /** A retry finds the message uncertain if the grant in a slow attempt's response has expired. */
+  /**
+   * A retry finds the message uncertain if the grant in a slow attempt's response has expired. The
+   * holder that a slow attempt found may be gone when the retry runs.
+   */
   #awaitsGrant(): boolean {
-    return this.#inFlight.size > 0 && !!this.#final && "code" in this.#final && this.#final.code === "UNCERTAIN";
+    const code = this.#final && "code" in this.#final ? this.#final.code : undefined;
+    if (code === "IN_PROGRESS") return !!this.#latest && this.#inFlight.has(this.#latest);
+    return code === "UNCERTAIN" && this.#inFlight.size > 0;
   }
 
   /** Leaves time for other nodes if one is frozen. It grows to limit the attempts in flight. */

@@ -11,7 +11,7 @@ from typing import Generic, Literal, TypeVar
 import httpx
 
 from .._encoding import Duration, to_seconds
-from .._errors import KvonceError, Outcome, OutcomeUnknownError, UnavailableError, UncertainError
+from .._errors import InProgressError, KvonceError, Outcome, OutcomeUnknownError, UnavailableError, UncertainError
 from .credentials import Credentials
 from .flow import Admit, Collect, Failure, Flow, InFlight, Send, Sleep, reply_of
 from .problem import parse_problem, tls_rejection
@@ -146,6 +146,7 @@ class _Call(Generic[T]):
         usual_limit = min(timeout / 3, _FIRST_ATTEMPT_LIMIT, request.patience)
         self._limit = max(usual_limit, _DELAYS_PER_ATTEMPT * cluster.delay_of(request))
         self._in_flight: dict[InFlight, tuple[str, float]] = {}  # with the node and the start
+        self._latest: InFlight | None = None  # the latest attempt, if it was slow
         self._final: tuple[T] | KvonceError | None = None
         self._is_first = True
         self._only_slow = True  # no node has responded, and no connection has failed
@@ -167,21 +168,24 @@ class _Call(Generic[T]):
 
     def _try_nodes(self) -> Flow[None]:
         rounds = 0
-        while not self._final:
+        while not self._final and self._has_usable_node():
             for url in self._cluster.rotation(self._history.unusable):
                 yield from self._try(url)
-                all_unusable = len(self._history.unusable) == len(self._cluster.urls)
-                if self._final or all_unusable or time.monotonic() >= self._last_start:
+                if self._final or not self._has_usable_node() or time.monotonic() >= self._last_start:
                     return
             delay = backoff(rounds, self._history.delay_limit)
             yield from self._pause(min(delay, self._last_start - time.monotonic()))
             rounds += 1
 
+    def _has_usable_node(self) -> bool:
+        return len(self._history.unusable) < len(self._cluster.urls)
+
     def _try(self, url: str) -> Flow[None]:
         started = time.monotonic()
         reply: httpx.Response | Failure = yield self._step(url, self._deadline - started)
-        if isinstance(reply, Failure) and reply.in_flight:
-            self._in_flight[reply.in_flight] = (url, started)
+        self._latest = reply.in_flight if isinstance(reply, Failure) else None
+        if self._latest:
+            self._in_flight[self._latest] = (url, started)
         self._judge(url, started, reply)
         self._judge_finished()
         if time.monotonic() - started >= self._limit:
@@ -238,9 +242,18 @@ class _Call(Generic[T]):
         delay.note(max(seconds, delay.get(0)))
 
     def _awaits_slow_attempt(self) -> bool:
-        """A retry finds the message uncertain if the grant in a slow attempt's response has expired."""
-        undecided = self._final is None or isinstance(self._final, UncertainError)
+        undecided = self._final is None or self._may_reveal_grant()
         return undecided and bool(self._in_flight) and time.monotonic() < self._deadline
+
+    def _may_reveal_grant(self) -> bool:
+        """Report whether an attempt in flight may get a grant despite the call's error.
+
+        A retry finds the message uncertain if the grant in a slow attempt's response has expired. The
+        holder that a slow attempt found may be gone when the retry runs.
+        """
+        if isinstance(self._final, InProgressError):
+            return self._latest in self._in_flight
+        return isinstance(self._final, UncertainError)
 
 
 class History(Generic[T]):

@@ -106,7 +106,8 @@ class Runner:
         return _exchange(self._transport, step) if self._transport else self._send_pooled(step)
 
     def _send_in_background(self, step: Send, patience: float) -> httpx.Response | Failure:
-        step = replace(step, progress=Progress())  # an interrupted step is repeated
+        progress = Progress(connecting=self._transport is None)  # the thread may start late
+        step = replace(step, progress=progress)  # an interrupted step is repeated
         attempt: Future[httpx.Response | Failure] = Future()
         attempt.set_running_or_notify_cancel()  # a blocking read cannot be cancelled
 

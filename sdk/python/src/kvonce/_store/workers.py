@@ -4,6 +4,7 @@ A new thread for each write would add half to its CPU time. ThreadPoolExecutor d
 its threads delay the exit of the process, and it accepts no work from an exit handler.
 """
 
+import sys
 import threading
 from collections.abc import Callable
 
@@ -18,6 +19,8 @@ class Workers:
 
     def start(self, work: Callable[[], None]) -> None:
         """Raise RuntimeError if no thread can start."""
+        if sys.is_finalizing():  # no other thread runs, and Python 3.11 would wait for one forever
+            raise RuntimeError("the interpreter is exiting")
         try:
             worker = self._idle.pop()
         except IndexError:

@@ -31,6 +31,7 @@ final class Call<T> {
     private final long deadline;
     private final CompletionService<HttpResponse<byte[]>> attempts = new ExecutorCompletionService<>(Cluster.THREADS);
     private final Map<Future<HttpResponse<byte[]>>, Sent> inFlight = new HashMap<>();
+    private @Nullable Future<HttpResponse<byte[]>> latest;
     private @Nullable T result;
     private @Nullable KvonceException rejection;
     /** Whether no node has responded, and no connection has failed. */
@@ -106,14 +107,14 @@ final class Call<T> {
         long lastStart = deadline - Math.min(100, timeout / 10);
         long usualLimit = Math.min(Math.min(timeout / 3 + 1, FIRST_ATTEMPT_MILLIS), request.patienceMillis);
         long limit = Math.max(usualLimit, DELAYS_PER_ATTEMPT * expectedDelay());
-        for (int round = 0; !isOver(); round++) {
+        for (int round = 0; !isOver() && hasUsableNode(); round++) {
             for (String url : cluster.rotation()) {
                 if (history.unusable.contains(url)) {
                     continue;
                 }
                 long start = Durations.now();
                 attempt(url, Math.min(start + limit, deadline));
-                if (isOver() || Durations.now() >= lastStart || history.unusable.size() == cluster.urls.size()) {
+                if (isOver() || Durations.now() >= lastStart || !hasUsableNode()) {
                     return;
                 } else if (Durations.now() - start >= limit) {
                     limit += limit / 2; // The request may be slow on every node.
@@ -124,11 +125,16 @@ final class Call<T> {
         }
     }
 
+    private boolean hasUsableNode() {
+        return history.unusable.size() < cluster.urls.size();
+    }
+
     /** Returns when the attempt fails or is slow, or when the call is over. */
     private void attempt(String url, long until) {
         Sent sent = new Sent(url, Durations.now());
         Future<HttpResponse<byte[]>> attempt = attempts.submit(cluster.exchange(url, request));
         inFlight.put(attempt, sent);
+        latest = attempt;
         do {
             awaitResponse(until);
         } while (inFlight.containsKey(attempt) && !isOver() && Durations.now() < until);
@@ -194,10 +200,17 @@ final class Call<T> {
         cluster.writeDelayMillis.note(Math.max(Durations.now() - request.sentAt, expectedDelay()));
     }
 
-    /** A retry finds the message uncertain if the grant in a slow attempt's response has expired. */
     private boolean awaitsSlowAttempt() {
-        boolean undecided = result == null && (rejection == null || rejection.is("UNCERTAIN"));
+        boolean undecided = result == null && (rejection == null || mayRevealGrant(rejection));
         return undecided && !inFlight.isEmpty() && !isCancelled() && Durations.now() < deadline;
+    }
+
+    /**
+     * A retry finds the message uncertain if the grant in a slow attempt's response has expired. The
+     * holder that a slow attempt found may be gone when the retry runs.
+     */
+    private boolean mayRevealGrant(KvonceException error) {
+        return error.is("UNCERTAIN") || error.is("IN_PROGRESS") && inFlight.containsKey(latest);
     }
 
     private T conclude() {

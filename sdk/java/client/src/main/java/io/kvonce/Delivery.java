@@ -136,7 +136,9 @@ final class Delivery {
             }
             new Orphan(this, request).giveBack();
             String text = "the handler did not run, because its lease was not confirmed: " + e.detail();
-            throw KvonceException.unknown(e.code(), text, e.getCause()).withStatus(e.status);
+            KvonceException unconfirmed = KvonceException.unknown(e.code(), text, e.getCause());
+            unconfirmed.limit = e.limit;
+            throw unconfirmed.withStatus(e.status);
         }
     }
 

@@ -91,6 +91,7 @@ final class History<T> {
             String text = "an earlier attempt may have been applied, and its retry failed: " + error.detail();
             KvonceException unknown = KvonceException.unknown(error.code(), text, error.getCause());
             unknown.key = error.key;
+            unknown.limit = error.limit;
             return unknown.withStatus(error.status);
         }
         return error;

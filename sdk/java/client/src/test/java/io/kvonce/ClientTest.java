@@ -206,18 +206,65 @@ class ClientTest {
 
     @Test
     void shortLeaseGrowsWithTheDelayUpToTheClustersLimit() {
+        checkLeaseGrowsUpToTheLimit(new AtomicBoolean(false));
+    }
+
+    @Test
+    void limitOfTheLeaseIsLearnedFromARetry() {
+        checkLeaseGrowsUpToTheLimit(new AtomicBoolean(true));
+    }
+
+    private void checkLeaseGrowsUpToTheLimit(AtomicBoolean nextBeginTimesOut) {
         String rejection = "400 {'code':'INVALID_COMMAND','outcome':'not_applied','detail':'lease_ms','limit':1100}";
         List<Long> leases = new CopyOnWriteArrayList<>();
         replies.put("process/c/m", () -> afterSleeping(300, PROCESSED));
         replies.put("begin/c/m", () -> {
             long lease = requests.get("begin/c/m").number("lease_ms");
             leases.add(lease);
+            if (nextBeginTimesOut.getAndSet(false)) {
+                return "504 {'code':'TIMEOUT','outcome':'unknown'}";
+            }
             return lease > 1100 ? afterSleeping(300, rejection) : GRANTED;
         });
         client.process("c", MESSAGE, Txn.of(Op.put("k", "v")));
         client.once("c", MESSAGE, DEFAULTS.withLease(Duration.ofSeconds(1)), Attempt::check);
         assertTrue(leases.get(0) >= 1200, leases::toString);
-        assertEquals(1100, leases.get(leases.size() - 1));
+        assertTrue(leases.contains(1100L), leases::toString);
+    }
+
+    @Test
+    void grantForARetryIsUsedAlthoughTheSlowAttemptFoundAHolder() {
+        AtomicBoolean first = new AtomicBoolean(true);
+        Semaphore retried = new Semaphore(0);
+        replies.put("begin/c/m", () -> {
+            if (first.getAndSet(false)) {
+                retried.acquireUninterruptibly();
+                return "409 {'code':'IN_PROGRESS','outcome':'not_applied'}";
+            }
+            retried.release();
+            return afterSleeping(150, GRANTED);
+        });
+        client.once("c", MESSAGE, DEFAULTS.withWait(Duration.ZERO), Attempt::check);
+        assertEquals(7, requests.get("complete/c/m").number("fence"));
+    }
+
+    @Test
+    @Timeout(value = 120, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+    void callEndsIfASlowAttemptMakesTheLastEndpointUnusable() {
+        AtomicBoolean first = new AtomicBoolean(true);
+        Semaphore retries = new Semaphore(0);
+        replies.put("process/c/m", () -> {
+            if (first.getAndSet(false)) {
+                retries.acquireUninterruptibly(4);
+                return afterSleeping(50, "413 too large for the proxy"); // It arrives between two retries.
+            }
+            retries.release();
+            return "503 {'code':'NOT_READY','outcome':'refused'}";
+        });
+        Client hurried = client.withTimeout(Duration.ofSeconds(2));
+        Executable call = () -> hurried.process("c", MESSAGE, Txn.of(Op.put("k", "v")));
+        assertEquals(Outcome.UNKNOWN, assertThrows(KvonceException.class, call).outcome());
+        retries.release(4);
     }
 
     @Test

@@ -51,21 +51,36 @@ func (l admissionLimit) after(took time.Duration, inFlight, waiting int) admissi
 	return l
 }
 
+// afterSilence returns the limit once no request has had a response for that long.
+func (l admissionLimit) afterSilence(silence time.Duration, inFlight int) admissionLimit {
+	if l.requests == 0 && inFlight > minAdmitted && silence > l.baseline+tolerableWait {
+		l.requests = float64(inFlight)
+	}
+	return l
+}
+
 // admissions lets the calls of Handle request their grants in the order of their arrival.
 type admissions struct {
 	mu       sync.Mutex
 	limit    admissionLimit
 	inFlight int
-	waiting  list.List // of chan struct{}, which is closed on admission
+	// silentSince is when the last request ended, or the first one in flight began.
+	silentSince time.Time
+	waiting     list.List // of chan struct{}, which is closed on admission
 }
 
 // enter waits until a grant may be requested. The caller must pass the result to leave.
 func (a *admissions) enter(ctx context.Context) (entered time.Time) {
+	now := time.Now()
 	a.mu.Lock()
+	if a.inFlight == 0 {
+		a.silentSince = now
+	}
+	a.limit = a.limit.afterSilence(now.Sub(a.silentSince), a.inFlight)
 	if a.waiting.Len() == 0 && a.limit.admits(a.inFlight) {
 		a.inFlight++
 		a.mu.Unlock()
-		return time.Now()
+		return now
 	}
 	admitted := make(chan struct{})
 	place := a.waiting.PushBack(admitted)
@@ -108,11 +123,12 @@ func (a *admissions) admitLocked(place *list.Element) {
 
 // leave ends a request. One without a response says nothing about the cluster's queue.
 func (a *admissions) leave(entered time.Time, gotResponse bool) {
-	took := time.Since(entered)
+	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.silentSince = now
 	if gotResponse {
-		a.limit = a.limit.after(took, a.inFlight, a.waiting.Len())
+		a.limit = a.limit.after(now.Sub(entered), a.inFlight, a.waiting.Len())
 	}
 	a.inFlight--
 	for a.waiting.Len() > 0 && a.limit.admits(a.inFlight) {

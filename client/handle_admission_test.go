@@ -34,6 +34,13 @@ func TestAdmissionLimitFollowsTheWaitForGrants(t *testing.T) {
 	}
 }
 
+func TestAdmissionLimitStartsWithoutAResponse(t *testing.T) {
+	none := admissionLimit{baseline: time.Millisecond}
+	require.Equal(t, none, none.afterSilence(tolerableWait, 100))
+	require.Equal(t, none, none.afterSilence(time.Minute, minAdmitted))
+	require.False(t, none.afterSilence(time.Second, 100).admits(100))
+}
+
 func TestAdmissionsLetABacklogEnterInOrderOrAtHalfOfItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := &admissions{limit: admissionLimit{requests: 1}}

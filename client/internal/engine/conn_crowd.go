@@ -29,9 +29,11 @@ func (d *Driver) detectCrowd(s *session) bool {
 // isInCrowd reports whether the client has recently started in a crowd. An owner of locks or
 // ephemeral keys is excluded, because it could lose them while it waits.
 func (e *engine) isInCrowd(now time.Time) bool {
-	isOwner := e.id != nil && e.id.lifetime != nil
-	return now.Before(e.crowdEnds) && !isOwner
+	return now.Before(e.crowdEnds) && !e.isOwner()
 }
+
+// isOwner reports whether the client's registration has locks or ephemeral keys.
+func (e *engine) isOwner() bool { return e.id != nil && e.id.lifetime != nil }
 
 func (d *Driver) isInCrowd(now time.Time) bool {
 	d.mu.Lock()

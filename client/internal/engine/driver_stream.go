@@ -15,8 +15,9 @@ func (d *Driver) collect(s *stream) ([]*kvoncev1.Request, time.Time) {
 	if s.retired {
 		return nil, time.Time{}
 	}
-	requests := d.engine.collect(s, time.Now())
-	return requests, d.engine.next(s)
+	now := time.Now()
+	requests := d.engine.collect(s, now)
+	return requests, d.engine.next(s, now)
 }
 
 // handleResponses passes a frame's responses to the engine. It reports whether the stream is

@@ -74,6 +74,8 @@ type engine struct {
 	// nextKeepalive is the earliest time for the next keepalive (a Touch request).
 	lastEntry, nextKeepalive time.Time
 
+	outage outage
+
 	// fastestCommit is the lowest latency of any request that reached the log, or zero.
 	fastestCommit time.Duration
 
@@ -316,6 +318,8 @@ func (e *engine) waitError(c *call) *Error {
 	case e.stream == nil:
 		reason := describeConnError(e.connErr.Error())
 		return c.fail(consume.CodeUnavailable, NotApplied, "no connection: "+reason+e.routeSuffix())
+	case c.kind == kindWrite && !e.outage.nextWrite.IsZero():
+		return c.fail(consume.CodeUnavailable, NotApplied, "no node can reach a leader")
 	case e.id != nil && c.kind == kindWrite && !e.hasCapacity():
 		return c.fail(codeWindowFull, NotApplied, "too many earlier requests are unresolved")
 	case e.stream.loadOf(c).overloaded:

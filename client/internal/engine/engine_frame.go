@@ -47,9 +47,9 @@ func (e *engine) collect(s *stream, now time.Time) []*kvoncev1.Request {
 // next returns the time at which the next retry or keepalive is due on a stream, or the zero time
 // if nothing is due. It ignores requests for which the stream has no capacity, because the sender
 // is woken anyway when a response frees capacity.
-func (e *engine) next(s *stream) time.Time {
+func (e *engine) next(s *stream, now time.Time) time.Time {
 	var next time.Time
-	for _, due := range []time.Time{e.otherRetries.next(s), e.writeRetries.next(s), e.keepaliveDue(s)} {
+	for _, due := range []time.Time{e.otherRetries.next(s), e.nextWriteDue(s, now), e.keepaliveDue(s)} {
 		if due.IsZero() {
 			continue
 		}
@@ -183,6 +183,9 @@ func (f *frame) sendDue(q *resendQueue) {
 		if c == nil || due.After(f.now) || !f.hasCapacity(c.size) {
 			return
 		}
+		if q == &f.engine.writeRetries && !f.takeWriteTurn() {
+			return
+		}
 		q.remove(c)
 		f.send(c)
 	}
@@ -215,7 +218,7 @@ func (f *frame) sendNewWrites() {
 	}
 	for e.writes.Len() > 0 && e.hasCapacity() {
 		c := e.writes.next(&f.stream.writeLoad, f.now)
-		if c == nil || !f.hasCapacity(c.size) {
+		if c == nil || !f.hasCapacity(c.size) || !f.takeWriteTurn() {
 			return
 		}
 		e.writes.take(c)

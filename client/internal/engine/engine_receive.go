@@ -82,6 +82,9 @@ func (e *engine) checkNode(s *stream, k kind, r *kvoncev1.Response, now time.Tim
 	case kvoncev1.Code_SHUTTING_DOWN, kvoncev1.Code_WRONG_CLUSTER:
 		e.leave(s, now)
 	default:
+		if k != kindRead {
+			e.outage = outage{}
+		}
 		if r.GetOutcome() != kvoncev1.Outcome_REFUSED {
 			e.noteProgress(s, k)
 		}
@@ -120,6 +123,7 @@ func (e *engine) noteProgress(s *stream, k kind) {
 // markLeaderless records that a node has no usable leader. It retires the stream if the node stays
 // leaderless for too long.
 func (e *engine) markLeaderless(s *stream, now time.Time) {
+	e.outage.noteRejection(now)
 	if s.leaderlessSince.IsZero() {
 		s.leaderlessSince = now
 	} else if now.Sub(s.leaderlessSince) > e.leaderlessLimit(now) {
@@ -129,6 +133,7 @@ func (e *engine) markLeaderless(s *stream, now time.Time) {
 
 // leave retires the stream to a node that cannot serve requests.
 func (e *engine) leave(s *stream, now time.Time) {
+	e.outage.noteRejection(now)
 	e.endpoints.markUnusable(s.addr, now)
 	s.failure = nodeUnusable
 	s.retire()

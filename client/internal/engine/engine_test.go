@@ -339,6 +339,6 @@ func TestSenderDoesNotSpinWhenStreamIsFull(t *testing.T) {
 	for _, r := range e.collect(l, now) {
 		require.True(t, fake.IsKeepalive(r), "only a probe fits")
 	}
-	next := e.next(l)
+	next := e.next(l, now)
 	require.True(t, next.IsZero() || next.After(now), "%v", next)
 }

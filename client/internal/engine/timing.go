@@ -99,6 +99,16 @@ var (
 	crowdRetries = backoff.New(250*time.Millisecond, 2*time.Second)
 )
 
+// Sending a backlog during an outage; see engine_outage.go.
+const (
+	// unpacedOutage is longer than a failover.
+	unpacedOutage = time.Second
+	// pausesPerOutage keeps each pause a small part of the outage so far, and maxOutagePause limits
+	// what it adds to the recovery from a long one.
+	pausesPerOutage = 8
+	maxOutagePause  = time.Second
+)
+
 // Telling a dead node from a slow one.
 const (
 	// probeDelay leaves most of the allowed silence for the probe's round trip.

@@ -11,7 +11,6 @@ import (
 const (
 	smallNode        = 0.1 // cores
 	writeDeadline    = 5 * time.Second
-	overloadFactor   = 2
 	defaultProcesses = 4
 	// saturatingWrites in flight keep a node busy even though its CPU limit adds latency.
 	saturatingWrites = 1024
@@ -32,8 +31,10 @@ type fleetCase struct {
 	rate           float64 // writes per second of all clients together
 	cpu            float64 // cores per node; 0 means no limit
 	deadline       time.Duration
-	processes      int  // that share the clients
-	unpaced        bool // each client starts a write as soon as its previous one has ended
+	processes      int     // that share the clients
+	unpaced        bool    // each client starts a write as soon as its previous one has ended
+	messages       bool    // see clients.Job
+	overloadFactor float64 // the offered rate relative to the capacity
 }
 
 var allCases = []fleetCase{
@@ -43,6 +44,8 @@ var allCases = []fleetCase{
 	{name: "restart", measure: recoveryFrom(restartTogether), clients: 400, rate: 50, cpu: smallNode},
 	{name: "start", measure: (*trial).startTogether, clients: 400, rate: 50, cpu: smallNode},
 	overloadCase(1), overloadCase(16), overloadCase(128),
+	{name: "burst", measure: (*trial).burst, clients: 16, cpu: smallNode, systems: "kvonce", messages: true,
+		overloadFactor: burstFactor, deadline: burstPatience},
 	{name: "kill-large", measure: recoveryFrom(killLeader), clients: 2000, rate: 500},
 	{name: "locks", measure: (*trial).holdLocks, clients: 20, locks: 1000},
 	{name: "holders", measure: (*trial).holdLocks, clients: 1000, locks: 1},
@@ -53,7 +56,7 @@ var allCases = []fleetCase{
 
 func overloadCase(clients int) fleetCase {
 	return fleetCase{name: fmt.Sprint("overload", clients), measure: (*trial).overload, clients: clients,
-		cpu: smallNode, deadline: time.Second, systems: "kvonce"}
+		cpu: smallNode, deadline: time.Second, systems: "kvonce", overloadFactor: 2}
 }
 
 // with applies the flags and the defaults.
@@ -81,7 +84,7 @@ func (c fleetCase) needsCapacity() bool { return c.rate == 0 && c.locks == 0 && 
 func (c fleetCase) String() string {
 	load, limit := fmt.Sprintf("%g writes/s", c.rate), "no CPU limit"
 	if c.needsCapacity() {
-		load = "twice the capacity"
+		load = fmt.Sprintf("%g times the capacity", c.overloadFactor)
 	} else if c.locks > 0 {
 		load = fmt.Sprintf("%d locks", c.clients*c.locks)
 	} else if c.unpaced {

@@ -18,6 +18,7 @@ import (
 type driver struct {
 	process *cluster.Process
 	remote  *rpc.Client
+	log     string // the path of its standard error
 }
 
 type drivers []driver
@@ -56,7 +57,7 @@ func startDriver(program, log string) (d driver, err error) {
 	if err != nil {
 		return d, err
 	}
-	return driver{process, rpc.NewClient(pipes)}, nil
+	return driver{process, rpc.NewClient(pipes), log}, nil
 }
 
 // callDrivers calls a method of [clients.Driver] in all processes at once.

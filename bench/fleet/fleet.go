@@ -44,11 +44,11 @@ func parse(args []string) (b *benchmark, err error) {
 	var override fleetCase
 	flags := b.NewFlags("fleet")
 	cases := flags.String("cases", "kill,start,overload1,overload16,overload128,kill-large,locks,holders,freeze",
-		"the cases; also transfer, rolling, restart, idle and crowd")
+		"the cases; also transfer, rolling, restart, idle, crowd and burst")
 	flags.StringVar(&override.systems, "systems", "", "replaces each case's systems: any of "+allSystems)
 	flags.IntVar(&override.clients, "clients", 0, "replaces each case's number of clients")
 	flags.IntVar(&override.locks, "locks", 0, "replaces the number of locks per client in the cases with locks")
-	flags.Float64Var(&override.rate, "rate", 0, "replaces each case's writes/s; an overload takes half as the capacity")
+	flags.Float64Var(&override.rate, "rate", 0, "replaces each case's writes/s; an overload derives the capacity from it")
 	flags.Float64Var(&override.cpu, "cpu", -1, "unless negative, replaces each case's cores per node; 0 means no limit")
 	flags.DurationVar(&override.deadline, "deadline", 0, "replaces a write's deadline of 5s, or 1s in an overload")
 	flags.IntVar(&b.rounds, "rounds", 3, "number of rounds")
@@ -82,6 +82,9 @@ func selectCases(names string, override fleetCase) (cases []fleetCase, err error
 		for _, name := range c.systemNames() {
 			if err := checkSystem(name); err != nil {
 				return nil, err
+			}
+			if c.messages && systems[name].isEtcd() {
+				return nil, fmt.Errorf("-systems: etcd has no handler for the case %s", c.name)
 			}
 		}
 		cases = append(cases, c)
@@ -124,7 +127,7 @@ func (b *benchmark) round(ctx context.Context, c fleetCase, round int, results *
 			if err != nil {
 				return err
 			}
-			c.rate = overloadFactor * capacity
+			c.rate = c.overloadFactor * capacity
 		}
 		measured, err := b.trial(ctx, c, name, round)
 		for _, f := range measured {

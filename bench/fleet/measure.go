@@ -146,7 +146,7 @@ func (t *trial) overload(ctx context.Context) error {
 	}
 	rate, err := t.settledRate(ctx, t.duration)
 	t.report("Offered (writes/s)", t.rate)
-	t.report("Successful writes / capacity", rate/(t.rate/overloadFactor))
+	t.report("Successful writes / capacity", rate/(t.rate/t.overloadFactor))
 	return err
 }
 

@@ -49,7 +49,7 @@ type figure struct {
 func (b *benchmark) trial(ctx context.Context, c fleetCase, system string, round int) ([]figure, error) {
 	title := fmt.Sprintf("%s, round %d of %d: %s", c.name, round+1, b.rounds, system)
 	log.Print(title)
-	ctx, cancel := context.WithTimeout(ctx, 3*harness.StallTimeout+2*(b.patience+b.hold)+b.duration)
+	ctx, cancel := context.WithTimeout(ctx, 3*harness.StallTimeout+2*(b.patience+b.hold)+b.duration+c.deadline)
 	defer cancel()
 	logs := filepath.Join(b.logs, fmt.Sprintf("%s-%s-%d", c.name, system, round+1))
 	t := &trial{benchmark: b, fleetCase: c, system: systems[system]}
@@ -78,7 +78,7 @@ func (t *trial) runOnNewCluster(ctx context.Context, logs string) (err error) {
 
 func (t *trial) setUp(ctx context.Context) (err error) {
 	job := clients.Job{Endpoints: t.cluster.Endpoints, CA: t.tls.CA, Token: t.cluster.Token,
-		Clients: t.clients, Processes: min(t.processes, t.clients), Deadline: t.deadline}
+		Clients: t.clients, Processes: min(t.processes, t.clients), Deadline: t.deadline, Messages: t.messages}
 	if t.system.proxied {
 		address, err := t.cluster.startHAProxy(ctx)
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/rpc"
 	"os"
@@ -54,6 +55,8 @@ type Job struct {
 	Clients            int
 	Process, Processes int
 	Deadline           time.Duration // of each write
+	// Messages makes each write the transaction of a new message, with kvonce's default handler.
+	Messages bool
 }
 
 // Pipes joins two pipes into a connection for net/rpc.
@@ -127,14 +130,28 @@ func (d *Driver) Join(concurrency int, _ *None) error {
 	return nil
 }
 
-// Offer starts this process's share of the fleet's writes per second. The clients take turns, and
-// no write waits for an earlier one.
+// Offer is a [Driver.Burst] without an end.
 func (d *Driver) Offer(rate float64, _ *None) error {
+	return d.Burst(Burst{Rate: rate, Writes: math.MaxInt}, nil)
+}
+
+// Burst is a number of writes of the whole fleet, and how many of them start each second.
+type Burst struct {
+	Rate   float64
+	Writes int
+}
+
+// Burst starts this process's share of the writes. The clients take turns, and no write waits for an
+// earlier one.
+func (d *Driver) Burst(burst Burst, _ *None) error {
 	d.loads.Go(func() {
 		began := time.Now()
 		for i := 0; ; i++ {
 			turn := i/len(d.members)*d.job.Clients + i%len(d.members)*d.job.Processes + d.job.Process
-			due := began.Add(time.Duration(float64(turn) / rate * float64(time.Second)))
+			if turn >= burst.Writes {
+				return
+			}
+			due := began.Add(time.Duration(float64(turn) / burst.Rate * float64(time.Second)))
 			if wait := time.Until(due); d.ctx.Err() != nil || (wait > 0 && harness.Sleep(d.ctx, wait) != nil) {
 				return
 			}

@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"log"
 
@@ -27,6 +28,9 @@ func open(job clients.Job, config *tls.Config, dial clients.Dialer) (clients.Cli
 	}
 	c, err := client.Open(context.Background(), endpoints(job.Endpoints...), client.WithTLS(config),
 		client.WithToken(job.Token), client.WithDialOptions(grpc.WithContextDialer(dial)))
+	if job.Messages && err == nil {
+		return handler{kvonce{c}, c.Consumer("fleet")}, nil
+	}
 	return kvonce{c}, err
 }
 
@@ -46,4 +50,20 @@ func (k kvonce) Acquire(ctx context.Context, name string) (context.Context, erro
 		return nil, err
 	}
 	return lock.Context(), nil
+}
+
+// handler writes through a consumer with the default options.
+type handler struct {
+	kvonce
+	consumer *client.Consumer
+}
+
+// Write implements [clients.Client].
+func (h handler) Write(ctx context.Context, key string, value []byte) error {
+	put := func(_ context.Context, w *client.Work) ([]byte, error) {
+		w.Txn.Then(client.OpPut(key, value))
+		return nil, nil
+	}
+	_, err := h.consumer.Handle(ctx, client.Message{Key: rand.Text()}, put)
+	return err
 }

@@ -136,6 +136,9 @@ func (e *engine) add(c *call) *Error {
 	case e.writes.Len()+e.others.Len() >= MaxWaiting:
 		return c.fail(codeTooManyWaiting, NotApplied, fmt.Sprintf("%d calls are already queued; retry later", MaxWaiting))
 	}
+	if e.open == 0 { // No call has shown that the last outage still lasts.
+		e.outage = outage{}
+	}
 	e.open++
 	c.dials = e.dials
 	c.enqueue(e.sendQueueOf(c))

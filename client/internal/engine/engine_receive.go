@@ -103,6 +103,7 @@ func (e *engine) handleNotLeader(s *stream, leader *kvoncev1.Leader, now time.Ti
 		}
 		accepted := e.endpoints.suggest(addr, e.clusterID)
 		if accepted {
+			e.outage.nextWrite = time.Time{} // The outage has probably ended.
 			e.leave(s, now)
 			return
 		}

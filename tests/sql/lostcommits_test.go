@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -129,8 +128,11 @@ func (b *bank) backupAndRestore() (backup, restore func()) {
 		return func() { s.Kill(); reconnect(s.Backup(), s.Start()) },
 			func() { s.Kill(); reconnect(s.Restore(), s.Start()) }
 	}
-	return func() { b.exec("VACUUM INTO '" + b.Path + ".backup'"); reconnect() },
-		func() { reconnect(b.db.Close(), os.Rename(b.Path+".backup", b.Path)) }
+	// The copy keeps its own name. A cancelled statement can hold the old file open after Close, and
+	// SQLite would then apply that file's WAL to the copy.
+	copyPath := b.Path + ".backup"
+	return func() { b.exec("VACUUM INTO '" + copyPath + "'"); reconnect() },
+		func() { b.Path = copyPath; reconnect() }
 }
 
 func TestStaleMessagesOfBatchesCauseFewWarnings(t *testing.T) {

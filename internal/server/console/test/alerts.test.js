@@ -64,7 +64,7 @@ const states = {
 /** These need metrics that /v1/cluster lacks. MemberUnreachable is NodeDown after 10 minutes. */
 const onlyInPrometheus = [
   "NoTargets", "MemberUnreachable", "SnapshotFails", "Busy", "ArchivePinned", "MessagesAlmostForgotten",
-  "DigestComparisonStale", "ConsumerFailing",
+  "DigestComparisonStale", "ConsumerFailing", "QuotaFull", "ClientQuotaFull",
 ];
 
 /** The level of a cluster that is just short of every threshold, after a change. */

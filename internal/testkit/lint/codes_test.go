@@ -58,6 +58,7 @@ func sdkCodes(t *testing.T, dir, extension string) (list []string) {
 	foreign := []string{
 		"UNKNOWN_CA", "WRONG_VERSION", "PROTOCOL_VERSION", "UND_ERR_CONNECT_TIMEOUT", // TLS and sockets
 		"ACCESS_REFUSED", "AUTHORIZATION_FAILED", "MESSAGE_TOO_LARGE", "UNKNOWN_TOPIC_OR_PARTITION", // brokers
+		"HTTPS_PROXY", "HTTP_PROXY", // environment variables
 	}
 	for _, file := range filesUnder(t, filepath.Join("../../../sdk", dir), extension) {
 		source, err := os.ReadFile(file)

@@ -49,8 +49,8 @@ func (c *client) increment(key any, options ...object) *call {
 	return c.send("increment", object{"key": key}.with(options...))
 }
 
-func (c *client) compareAndSwap(key, expected, value any) *call {
-	return c.send("compare_and_swap", object{"key": key, "expected": expected, "value": value})
+func (c *client) compareAndSwap(key, expected, value any, options ...object) *call {
+	return c.send("compare_and_swap", object{"key": key, "expected": expected, "value": value}.with(options...))
 }
 
 // once delivers a message through the SDK's once method. By default, the handler function has one

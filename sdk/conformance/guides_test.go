@@ -146,7 +146,9 @@ func hideSessionOutcomes(t *testing.T, address string) string {
 	server := newServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // forwarding an incomplete body fails
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		if query := r.URL.Query(); !query.Has("sequence") || query.Has("cancel") || !operation.Match(body) {
+		query := r.URL.Query()
+		isSessionWrite := query.Has("sequence") && !bytes.Contains(body, []byte("history/"))
+		if !isSessionWrite || query.Has("cancel") || !operation.Match(body) {
 			node.ServeHTTP(w, r)
 			return
 		}

@@ -47,6 +47,13 @@ const (
 	completeRoute = "/v1/inbox/complete/"
 )
 
+// Routes of a client's writes. A session sends all of its writes as transactions.
+const (
+	keyRoute       = "/v1/kv/"
+	incrementRoute = "/v1/incr/"
+	txnRoute       = "/v1/txn"
+)
+
 // startProxy starts a proxy with a certificate from the CA in certsDir.
 func startProxy(t *testing.T, c *cluster, certsDir string) *proxy {
 	certificate, err := tls.LoadX509KeyPair(filepath.Join(certsDir, "n1.crt"), filepath.Join(certsDir, "n1.key"))

@@ -18,7 +18,6 @@ import (
 const (
 	registerRoute  = "/v1/clients/register"
 	keepaliveRoute = "/v1/clients/keepalive"
-	txnRoute       = "/v1/txn"
 )
 
 var sessionCases = []testCase{
@@ -279,7 +278,7 @@ func testEphemeralKeys(e *env) {
 	lifetime := s.putEphemeral(member)
 	claim := object{"then": []object{{"put": object{"key": claimed, "value": "mine", "ephemeral": true}}}}
 	s.send("txn", claim).succeeds()
-	e.send("txn", claim).failsWith(failure{Status: http.StatusBadRequest})
+	e.send("txn", claim).failsWith(failure{Outcome: "not_applied"})
 	loss := lifetime.send("wait_lost")
 	lifetime.send("check").succeeds()
 	require.Equal(e, []string{"alive", "mine"}, []string{e.value(member), e.value(claimed)})

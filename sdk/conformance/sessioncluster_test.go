@@ -101,8 +101,8 @@ func testVolume(t *testing.T, c *cluster, drivers []*driver) {
 		s.send("close").succeeds()
 		require.Equal(t, before, c.usage(t))
 	}
-	connect(t, drivers[0], c).put("volume/plain", "").succeeds()
-	require.Equal(t, before.inboxRecords+1, c.usage(t).inboxRecords, "a write outside a session keeps a record")
+	connect(t, drivers[0], c).put("volume/keyed", "", withKey("volume")).succeeds()
+	require.Equal(t, before.inboxRecords+1, c.usage(t).inboxRecords, "a write with an idempotency key keeps a record")
 }
 
 // requireConsecutive checks that each of count increments returned its own value.

@@ -88,4 +88,9 @@ final class Bytes {
         RANDOM.nextBytes(token);
         return token;
     }
+
+    /** Returns 32 random hexadecimal digits. */
+    static String hexToken() {
+        return HexFormat.of().formatHex(token());
+    }
 }

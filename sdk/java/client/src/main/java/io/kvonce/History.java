@@ -33,6 +33,10 @@ final class History<T> {
     boolean maybeApplied;
     /** Whether a node ended the call with an error. */
     boolean rejected;
+    /** Whether the cluster's log decided that error. */
+    boolean rejectedByLog;
+    /** Whether an attempt found no space for its response. */
+    boolean metFullResponseQuota;
 
     private final Request<T> request;
     private final Map<String, String> failures = new LinkedHashMap<>();
@@ -61,9 +65,8 @@ final class History<T> {
         if (request.kind == Request.Kind.SEQUENCED) {
             error = keepIfDecided(error, response);
         }
-        // INBOX_FULL with 503 means that an operator paused the consumer, which outlasts any timeout.
-        // ANSWERS_FULL ends when a session acknowledges its earlier responses.
-        if ((status == 503 || status == 504) && !error.is("INBOX_FULL") || error.is("ANSWERS_FULL")) {
+        metFullResponseQuota |= error.is("ANSWERS_FULL");
+        if (isTemporary(error)) {
             problem = error;
             // A failover takes tens of milliseconds, so Retry-After only sets where the backoff ends.
             delayLimit = Math.max(delayLimit, error.retryAfter.toMillis());
@@ -71,7 +74,19 @@ final class History<T> {
             return null;
         }
         rejected = true;
+        rejectedByLog = isFromLog(response);
         throw qualify(error);
+    }
+
+    private boolean isTemporary(KvonceException error) {
+        return switch (error.code()) {
+            // With 503, it means that an operator paused the consumer, which outlasts any timeout.
+            case "INBOX_FULL" -> false;
+            // It ends when a session acknowledges its earlier responses, or the write is cancelled.
+            case "ANSWERS_FULL" -> true;
+            case "WRONG_CLUSTER" -> error.hasStatus(503, 504) && !request.endsInAnotherCluster;
+            default -> error.hasStatus(503, 504);
+        };
     }
 
     /** Keeps an outcome that the log has decided. Any other rejection holds only for its attempt. */

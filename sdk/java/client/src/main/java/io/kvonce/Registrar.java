@@ -1,6 +1,5 @@
 package io.kvonce;
 
-import java.util.HexFormat;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.ReentrantLock;
@@ -67,18 +66,14 @@ final class Registrar {
     }
 
     private Registration register(long deadline) {
-        String secret = HexFormat.of().formatHex(Bytes.token());
         Lifetime.Moment sent = Lifetime.Moment.now();
-        Request<Registration> request = new Request<>(Request.Kind.READ, "POST", "/v1/clients/register?" + query,
-                Bytes.EMPTY, response -> new Registration(cluster, secret, Json.parse(response.body()), sent));
-        request.registers = true;
-        request.headers.put(Registration.SECRET_HEADER, secret);
+        Request<Identity.Terms> request = Identity.register(query, Bytes.hexToken());
         request.stamp = () -> {
             checkOpen();
             return "";
         };
         try {
-            return request.call(cluster, Durations.until(deadline));
+            return new Registration(cluster, request.call(cluster, Durations.until(deadline)), sent);
         } catch (KvonceException e) {
             throw e.restate(Outcome.NOT_APPLIED, "");
         }

@@ -7,10 +7,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 
-/** One registration in the cluster's client registry, and the background work that maintains it. */
+/** A session's registration in the cluster's client registry, and the background work that maintains it. */
 final class Registration {
-    static final String SECRET_HEADER = "Kvonce-Secret";
-
     // An unused registration is closed after this long, so a forgotten session leaks nothing.
     private static final long IDLE_MILLIS = 60_000;
     private static final long BACKGROUND_CALL_MILLIS = 10_000;
@@ -18,8 +16,7 @@ final class Registration {
     private static final int RENEWALS_PER_TTL = 6;
 
     final Cluster cluster;
-    final String secret;
-    final String query;
+    final Identity identity;
     final Window window;
     final long retryMillis;
     volatile Lifetime lifetime;
@@ -29,18 +26,13 @@ final class Registration {
     private final AtomicBoolean closed = new AtomicBoolean();
     private final AtomicInteger pendingResolutions = new AtomicInteger();
 
-    Registration(Cluster cluster, String secret, Json json, Lifetime.Moment sent) {
+    Registration(Cluster cluster, Identity.Terms terms, Lifetime.Moment sent) {
         this.cluster = cluster;
-        this.secret = secret;
-        query = parameter(json, "cluster_id") + "&" + parameter(json, "client_id");
-        ttlMillis = json.number("ttl_ms");
+        identity = terms.identity();
+        ttlMillis = terms.ttlMillis();
         retryMillis = Math.min(1000, ttlMillis / 10);
         lifetime = new Lifetime(sent, ttlMillis);
-        window = new Window(json.number("window"));
-    }
-
-    private static String parameter(Json json, String name) {
-        return name + "=" + Bytes.escape(Bytes.utf8(name, json.string(name)));
+        window = new Window(terms.window());
     }
 
     /** Returns whether the cluster no longer has the registration. */
@@ -63,8 +55,7 @@ final class Registration {
             return;
         }
         Lifetime.Moment sent = Lifetime.Moment.now();
-        Request<Json> request = request("keepalive");
-        request.stamp = () -> "&first_outstanding=" + window.firstOutstanding();
+        Request<Json> request = identity.keepalive(window::firstOutstanding);
         try {
             request.call(cluster, timeoutMillis);
             lifetime = new Lifetime(sent, ttlMillis);
@@ -89,12 +80,11 @@ final class Registration {
 
     private void renew() {
         AtomicReference<Lifetime.Moment> sent = new AtomicReference<>();
-        Request<Json> request = request("keepalive");
-        request.stamp = () -> {
+        Request<Json> request = identity.keepalive(() -> {
             lifetime.check(); // Renewing would keep keys alive whose loss was already reported.
             sent.set(Lifetime.Moment.now());
-            return "&first_outstanding=" + window.firstOutstanding();
-        };
+            return window.firstOutstanding();
+        });
         try {
             request.call(cluster, Math.min(lifetime.remaining(), BACKGROUND_CALL_MILLIS));
             lifetime.extend(sent.get());
@@ -145,7 +135,7 @@ final class Registration {
         if (closed.getAndSet(true)) {
             return;
         }
-        Request<Json> request = request("close");
+        Request<Json> request = identity.request("close");
         request.shielded = true; // An interrupt is the usual way to stop a worker that holds keys.
         request.stamp = () ->
                 (window.isEmpty() ? "" : "&unresolved") + "&first_outstanding=" + window.firstOutstanding();
@@ -157,13 +147,5 @@ final class Registration {
                 Cluster.LOG.log(Level.WARNING, text, ttlMillis / 1000, e.getMessage());
             }
         }
-    }
-
-    private Request<Json> request(String name) {
-        Request<Json> request = new Request<>(Request.Kind.READ, "POST", "/v1/clients/" + name + "?" + query,
-                Bytes.EMPTY, response -> Json.parse(response.body()));
-        request.headers.put(SECRET_HEADER, secret);
-        request.urgent = true;
-        return request;
     }
 }

@@ -31,6 +31,8 @@ final class Request<T> {
     boolean urgent;
     /** If set, the call waits in the cluster's queue, although its outcome is that of a read. */
     boolean registers;
+    /** If set, WRONG_CLUSTER ends the call, although another node might belong to the right cluster. */
+    boolean endsInAnotherCluster;
     /** A tighter bound on how long to wait before trying the next node. */
     long patienceMillis = Long.MAX_VALUE;
     /** Returns text to append to the target of the next attempt. It may throw to end the call. */
@@ -52,9 +54,13 @@ final class Request<T> {
     }
 
     T call(Cluster cluster, long timeoutMillis, History<T> history) {
+        checkSize();
+        return new Call<>(cluster, this, history, timeoutMillis).run();
+    }
+
+    void checkSize() {
         checkSize("URL", target.length(), MAX_TARGET_BYTES);
         checkSize("body", body.length, MAX_BODY_BYTES);
-        return new Call<>(cluster, this, history, timeoutMillis).run();
     }
 
     boolean isWrite() {

@@ -1,21 +1,22 @@
 package io.kvonce;
 
 import java.net.http.HttpResponse;
-import java.util.HexFormat;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
-/** A transaction with a sequence number. It never moves to another registration. */
+/** A session's transaction with a sequence number. It never moves to another registration. */
 final class SessionWrite {
     // A harmless body for the request that cancels a write, if the nodes reject the write's own
     // body. If the write has already run, this body does not match the one that ran.
     private static final byte[] STAND_IN = Json.write(Txn.when(Compare.key("-").exists(true)).json());
 
+    private enum Purpose { SEND, CANCEL }
+
     private record Settled(Session.@Nullable Result result, @Nullable KvonceException error) {}
 
     private final Registration registration;
     private final Txn txn;
-    private final String salt = HexFormat.of().formatHex(Bytes.token());
+    private final String salt = Bytes.hexToken();
     private final AtomicReference<@Nullable Settled> settled = new AtomicReference<>();
     private volatile byte[] body;
     private volatile long sequence;
@@ -59,7 +60,7 @@ final class SessionWrite {
     /** Settles the write, or throws if a later call may still learn its outcome. */
     void cancel(long deadline) {
         try {
-            settle(call("&cancel", deadline), null);
+            settle(call(Purpose.CANCEL, deadline), null);
         } catch (KvonceException e) {
             String context = "the write may have been applied, and cancelling it failed: ";
             KvonceException error = isDecided(e) ? e : e.restate(Outcome.UNKNOWN, context);
@@ -106,7 +107,7 @@ final class SessionWrite {
 
     private Session.Result submit(long deadline) {
         try {
-            return call("", deadline);
+            return call(Purpose.SEND, deadline);
         } catch (KvonceException e) {
             // The cluster was restored, and the new cluster's log does not contain this write.
             boolean restored = e.is("WRONG_CLUSTER") && e.status == 410;
@@ -123,7 +124,7 @@ final class SessionWrite {
             body = STAND_IN;
         }
         try {
-            return call("&cancel", deadline);
+            return call(Purpose.CANCEL, deadline);
         } catch (KvonceException e) {
             if (isDecided(e)) {
                 throw e.is("CANCELLED") ? refusal.restate(Outcome.NOT_APPLIED, "") : e;
@@ -132,14 +133,15 @@ final class SessionWrite {
         }
     }
 
-    private Session.Result call(String flag, long deadline) {
-        String target = "/v1/txn?" + registration.query + "&sequence=" + sequence + "&salt=" + salt + flag;
-        Request<Session.Result> request = new Request<>(Request.Kind.SEQUENCED, "POST", target, body, this::read);
-        request.headers.put(Registration.SECRET_HEADER, registration.secret);
-        request.unsentOutcome = Outcome.REFUSED;
-        request.stamp = () -> "&first_outstanding=" + Math.min(registration.window.firstOutstanding(), sequence);
+    private Session.Result call(Purpose purpose, long deadline) {
+        Write<Session.Result> write = new Write<>("POST", "/v1/txn", body, this::read, txn.hasConditions());
+        SequencedCall<Session.Result> call = new SequencedCall<>(
+                registration.identity, write, salt, () -> sequence, registration.window::firstOutstanding);
         try {
-            return request.call(registration.cluster, Durations.until(deadline));
+            return switch (purpose) {
+                case SEND -> call.send(registration.cluster, Durations.until(deadline));
+                case CANCEL -> call.cancel(registration.cluster, Durations.until(deadline));
+            };
         } catch (KvonceException e) {
             registration.note(e);
             denied = e.hasStatus(401, 403);
@@ -148,9 +150,6 @@ final class SessionWrite {
     }
 
     private Session.Result read(HttpResponse<byte[]> response) {
-        if (!History.isFromLog(response)) {
-            throw new IllegalArgumentException("the response is not from the log");
-        }
         Txn.Result result = Txn.Result.read(Json.parse(response.body()));
         Lifetime lifetime = null;
         if (txn.setsEphemeralKeys(result.succeeded())) {

@@ -61,6 +61,15 @@ public final class Txn {
         return when(expected == null ? stored.exists(false) : stored.value(Compare.Relation.EQUAL, expected));
     }
 
+    boolean hasConditions() {
+        return !conditions.isEmpty();
+    }
+
+    /** Returns whether both branches have nothing but gets. */
+    boolean onlyReads() {
+        return Stream.concat(then.stream(), otherwise.stream()).allMatch(op -> op.has("get"));
+    }
+
     boolean setsEphemeralKeys(boolean succeeded) {
         List<Json> branch = succeeded ? then : otherwise;
         return branch.stream().anyMatch(op -> op.get("put") instanceof Json put && put.flag("ephemeral"));

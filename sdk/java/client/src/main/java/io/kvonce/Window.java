@@ -1,25 +1,22 @@
 package io.kvonce;
 
 import java.util.Optional;
-import java.util.TreeMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 
-/** The sequence numbers of a registration, and the writes that it must not acknowledge yet. */
+/** Lets a session's writes wait for their sequence numbers. */
 final class Window {
     // Waiting on a monitor would pin a virtual thread to its carrier.
     private final ReentrantLock lock = new ReentrantLock();
     private final Condition advanced = lock.newCondition();
-    private final TreeMap<Long, SessionWrite> outstanding = new TreeMap<>();
-    private final long size;
-    private long next = 1;
+    private final SequenceNumbers<SessionWrite> numbers;
     private long usedAt = Durations.now();
 
     Window(long size) {
-        this.size = size;
+        numbers = new SequenceNumbers<>(size);
     }
 
     /** Returns the write's sequence number, or 0 if the window is still full after at most this long. */
@@ -29,8 +26,7 @@ final class Window {
             if (isFull() && (!advanced.await(millis, TimeUnit.MILLISECONDS) || isFull())) {
                 return 0;
             }
-            outstanding.put(next, write);
-            return next++;
+            return numbers.assign(write);
         } finally {
             lock.unlock();
         }
@@ -40,7 +36,7 @@ final class Window {
     void leave(long sequence) {
         lock.lock();
         try {
-            outstanding.remove(sequence);
+            numbers.settle(sequence);
             usedAt = Durations.now();
             if (!isFull()) {
                 advanced.signalAll();
@@ -51,25 +47,25 @@ final class Window {
     }
 
     boolean isFull() {
-        return locked(() -> next - firstOutstanding() >= size);
+        return locked(numbers::isFull);
     }
 
     boolean isEmpty() {
-        return locked(outstanding::isEmpty);
+        return locked(() -> numbers.outstanding().isEmpty());
     }
 
     long firstOutstanding() {
-        return locked(() -> outstanding.isEmpty() ? next : outstanding.firstKey());
+        return locked(numbers::firstOutstanding);
     }
 
     Optional<SessionWrite> oldest(Predicate<SessionWrite> filter) {
-        return locked(() -> outstanding.values().stream().filter(filter).findFirst());
+        return locked(() -> numbers.outstanding().stream().filter(filter).findFirst());
     }
 
     /** Ends the lifetime if no write has been outstanding for this long, and returns whether it did. */
     boolean endIfIdle(Lifetime lifetime, long millis) {
         return locked(() -> {
-            boolean idle = outstanding.isEmpty() && Durations.now() - usedAt >= millis;
+            boolean idle = isEmpty() && Durations.now() - usedAt >= millis;
             if (idle) {
                 lifetime.end("it was idle");
             }

@@ -1,14 +1,11 @@
 package io.kvonce;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
 import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.UUID;
 import java.util.function.Function;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -17,12 +14,18 @@ import org.jspecify.annotations.Nullable;
  * A client of a kvonce cluster. It retries every call across the nodes, and applies every write at
  * most once. Create one and share it between threads.
  *
+ * <p>A write needs no session and no key. The clients of a process that have the same endpoints and
+ * credentials share a registration in the cluster, and number their writes. If a write's outcome is
+ * {@code UNKNOWN} or {@code REFUSED}, repeat it through {@link #withIdempotencyKey}.
+ *
  * <p>A failed call throws {@link KvonceException}. So does an interrupted one, which leaves the
  * thread interrupted. The forms that take bytes have all the options.
  */
 public final class Client implements AutoCloseable {
     // Most reverse listings want only the last few keys, so their pages start small and grow.
     private static final int REVERSE_GROWTH = 10;
+    /** Stands for the null that a view got as its key. No caller's key is empty. */
+    private static final String MISSING_KEY = "";
 
     private final Cluster cluster;
     private final long timeoutMillis;
@@ -67,15 +70,22 @@ public final class Client implements AutoCloseable {
     /**
      * Returns a view for <b>one write</b>, which is applied at most once however often it is repeated
      * with this key. Pass the key of a failed write, or one that you can derive again after a restart.
+     *
+     * <p>The key of a failed write works in any process, with the same arguments. A late repeat can
+     * fail with the outcome {@code APPLIED} or {@code UNKNOWN}. A transaction that only reads fails
+     * without a key, so the view for null can repeat it, but cannot write.
      */
-    public Client withIdempotencyKey(String key) {
-        if (!key.matches("[ -~]{1,255}")) {
+    public Client withIdempotencyKey(@Nullable String key) {
+        if (key == null) {
+            return new Client(cluster, timeoutMillis, MISSING_KEY);
+        }
+        if (!Ticket.resembles(key) && !key.matches("[ -~]{1,255}")) {
             throw KvonceException.invalid("an idempotency key must have 1 to 255 printable ASCII characters");
         }
         return new Client(cluster, timeoutMillis, key);
     }
 
-    /** Returns a new session, for frequent writes and ephemeral keys. It has this client's timeout. */
+    /** Returns a new session, for ephemeral keys. It has this client's timeout. */
     public Session session() {
         return session(null, null);
     }
@@ -196,7 +206,9 @@ public final class Client implements AutoCloseable {
 
     /** Like {@link #refresh(String, Duration)}, for a binary key. */
     public void refresh(byte[] key, Duration ttl) {
-        txn(Txn.of(Op.refresh(key, ttl))).results().get(0).checkRefreshed();
+        // The transaction is applied even if the key is missing, so it counts as conditional.
+        Txn.Result result = write(asWrite(Txn.of(Op.refresh(key, ttl)), true));
+        result.results().get(0).checkRefreshed();
     }
 
     /** Deletes a key if it exists, and returns the revision. */
@@ -231,9 +243,21 @@ public final class Client implements AutoCloseable {
         return txn(Txn.expecting(key, expected).then(Op.put(key, value, ttl))).succeeded();
     }
 
-    /** Runs a transaction. A failed condition is not an error, so check {@code succeeded}. */
+    /**
+     * Runs a transaction. A failed condition is not an error, so check {@code succeeded}. Without an
+     * idempotency key, one that has nothing but gets is a read, and the cluster stores nothing for it.
+     */
     public Txn.Result txn(Txn txn) {
-        return write("POST", "/v1/txn", Json.write(txn.json()), reply -> Txn.Result.read(Json.parse(reply.body())));
+        if (txn.setsEphemeralKeys(true) || txn.setsEphemeralKeys(false)) {
+            String key = hasKey() ? idempotencyKey : Bytes.hexToken();
+            throw KvonceException.invalid("an ephemeral key needs a session").withIdempotencyKey(key);
+        }
+        Write<Txn.Result> write = asWrite(txn, txn.hasConditions());
+        if (hasKey() || !txn.onlyReads()) {
+            return write(write);
+        }
+        cluster.checkOpen();
+        return new DefaultWrite<>(cluster, write, timeoutMillis).read();
     }
 
     /**
@@ -330,19 +354,30 @@ public final class Client implements AutoCloseable {
     }
 
     private <T> T write(String method, String target, byte[] body, Function<HttpResponse<byte[]>, T> parse) {
-        cluster.checkOpen(idempotencyKey);
-        String key = idempotencyKey == null ? UUID.randomUUID().toString() : idempotencyKey;
-        Request<T> request = new Request<>(Request.Kind.WRITE, method, target, body, parse);
-        // For printable ASCII, a JSON string is also an RFC 8941 string.
-        request.headers.put("Idempotency-Key", new String(Json.write(key), UTF_8));
-        // An earlier call may have used the caller's key, so this call can speak only for itself.
-        request.unsentOutcome = idempotencyKey == null ? Outcome.NOT_APPLIED : Outcome.REFUSED;
-        try {
-            return request.call(cluster, timeoutMillis);
-        } catch (KvonceException e) {
-            e.idempotencyKey = key;
-            throw e;
+        return write(new Write<>(method, target, body, parse, false));
+    }
+
+    private <T> T write(Write<T> write) {
+        if (MISSING_KEY.equals(idempotencyKey)) { // Sending it as a new write could apply it twice.
+            throw new NullPointerException("the idempotency key of a write must not be null");
         }
+        cluster.checkOpen(idempotencyKey);
+        if (idempotencyKey == null) {
+            return new DefaultWrite<>(cluster, write, timeoutMillis).send();
+        }
+        if (Ticket.resembles(idempotencyKey)) {
+            return Repeat.send(cluster, write, idempotencyKey, timeoutMillis);
+        }
+        return KeyedWrite.withCallersKey(cluster, write, idempotencyKey, timeoutMillis);
+    }
+
+    private boolean hasKey() {
+        return idempotencyKey != null && !idempotencyKey.equals(MISSING_KEY);
+    }
+
+    private static Write<Txn.Result> asWrite(Txn txn, boolean conditional) {
+        byte[] body = Json.write(txn.json());
+        return new Write<>("POST", "/v1/txn", body, reply -> Txn.Result.read(Json.parse(reply.body())), conditional);
     }
 
     private static String path(String route, byte[] key) {

@@ -23,6 +23,7 @@ public final class ClientBuilder {
     private List<String> urls = List.of();
     private @Nullable Token token;
     private @Nullable SSLContext tls;
+    private boolean mayPresentCertificate;
     private long timeoutMillis = 10_000;
 
     ClientBuilder() {}
@@ -82,7 +83,9 @@ public final class ClientBuilder {
             trust.init(store);
             SSLContext context = SSLContext.getInstance("TLS");
             context.init(null, trust.getTrustManagers(), null);
-            return sslContext(context);
+            tls = context;
+            mayPresentCertificate = false;
+            return this;
         } catch (IOException | GeneralSecurityException e) {
             throw KvonceException.notApplied("INVALID_ARGUMENT", "cannot load the CA file " + file + ": " + e, e);
         }
@@ -91,6 +94,7 @@ public final class ClientBuilder {
     /** Sets the TLS context, for example to present a client certificate. */
     public ClientBuilder sslContext(SSLContext context) {
         tls = context;
+        mayPresentCertificate = true;
         return this;
     }
 
@@ -111,6 +115,7 @@ public final class ClientBuilder {
         if (token != null) {
             Token.rejectIfExposed(urls);
         }
-        return new Client(new Cluster(urls, token, tls), timeoutMillis, null);
+        Scope scope = Scope.of(urls, token, mayPresentCertificate ? tls : null);
+        return new Client(new Cluster(urls, token, tls, scope), timeoutMillis, null);
     }
 }

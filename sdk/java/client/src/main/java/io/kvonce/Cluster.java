@@ -38,6 +38,7 @@ final class Cluster {
     private static final long RETRY_PAUSE_MILLIS = 500;
 
     final List<String> urls;
+    final Scope scope;
     final Set<Registration> registrations = ConcurrentHashMap.newKeySet();
     final Semaphore calls = new Semaphore(MAX_CALLS, true);
     final Semaphore urgentCalls = new Semaphore(MAX_CALLS, true);
@@ -53,10 +54,11 @@ final class Cluster {
     private volatile boolean closed;
     private volatile boolean stopped;
 
-    Cluster(List<String> urls, @Nullable Token token, @Nullable SSLContext tls) {
+    Cluster(List<String> urls, @Nullable Token token, @Nullable SSLContext tls, Scope scope) {
         HttpClient.Builder builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(THREADS);
         this.http = (tls == null ? builder : builder.sslContext(tls)).build();
         this.urls = urls;
+        this.scope = scope;
         this.token = token;
         this.preferred = new AtomicInteger(ThreadLocalRandom.current().nextInt(urls.size()));
     }

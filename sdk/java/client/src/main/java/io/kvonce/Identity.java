@@ -22,7 +22,7 @@ record Identity(String clusterId, String clientId, String secret) {
     static Request<Terms> register(String query, String secret) {
         Request<Terms> request = new Request<>(Request.Kind.READ, "POST", "/v1/clients/register?" + query,
                 Bytes.EMPTY, response -> Terms.read(Json.parse(response.body()), secret));
-        request.registers = true;
+        request.commits = true;
         request.headers.put(SECRET_HEADER, secret);
         return request;
     }

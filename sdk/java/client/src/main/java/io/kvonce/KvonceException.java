@@ -83,7 +83,11 @@ public final class KvonceException extends RuntimeException {
         return retryAfter;
     }
 
-    /** Returns the key with which to repeat a write, or null for a session's write or another call. */
+    /**
+     * Returns the key with which any process can repeat a client's write. Pass it unchanged to
+     * {@link Client#withIdempotencyKey}: it may have a character that is not ASCII. It is null for a
+     * transaction that only read, a session's write and any other call.
+     */
     public @Nullable String idempotencyKey() {
         return idempotencyKey;
     }
@@ -114,6 +118,11 @@ public final class KvonceException extends RuntimeException {
 
     KvonceException withStatus(int httpStatus) {
         status = httpStatus;
+        return this;
+    }
+
+    KvonceException withIdempotencyKey(String repeatKey) {
+        idempotencyKey = repeatKey;
         return this;
     }
 

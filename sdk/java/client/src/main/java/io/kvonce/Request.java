@@ -30,7 +30,7 @@ final class Request<T> {
     /** If set, the call does not wait behind ordinary calls, because it renews or ends a lease. */
     boolean urgent;
     /** If set, the call waits in the cluster's queue, although its outcome is that of a read. */
-    boolean registers;
+    boolean commits;
     /** If set, WRONG_CLUSTER ends the call, although another node might belong to the right cluster. */
     boolean endsInAnotherCluster;
     /** A tighter bound on how long to wait before trying the next node. */
@@ -64,7 +64,7 @@ final class Request<T> {
     }
 
     boolean isWrite() {
-        return kind != Kind.READ || registers;
+        return kind != Kind.READ || commits;
     }
 
     /**

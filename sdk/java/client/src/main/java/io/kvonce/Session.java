@@ -8,9 +8,8 @@ import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A registered client, whose writes leave no record once they are acknowledged. Get one from
- * {@link Client#session()} and share it between threads. It registers on first use, and again after
- * it has expired.
+ * A registration of its own, which can hold ephemeral keys. Get one from {@link Client#session()} and
+ * share it between threads. It registers on first use, and again after it has expired.
  *
  * <p>If a write's outcome is {@code UNKNOWN}, pass its exception to {@link #resolve}. Repeating the
  * call would be a second write.

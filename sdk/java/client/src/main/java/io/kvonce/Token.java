@@ -34,6 +34,11 @@ final class Token {
         return new Token(read(file), Files.isRegularFile(file) ? file : null); // A pipe can be read only once.
     }
 
+    /** Returns what stays the same when the token is rotated. */
+    Object source() {
+        return file == null ? last : file.toAbsolutePath();
+    }
+
     String current() {
         if (file != null) {
             try {

@@ -15,4 +15,12 @@ record Write<T>(
     Request<T> request(Request.Kind kind) {
         return new Request<>(kind, method, target, body, parse);
     }
+
+    /** Makes the outcome unknown if the write was applied, but only its lost response could tell how. */
+    KvonceException qualify(KvonceException error) {
+        if (conditional && error.outcome() == Outcome.APPLIED) {
+            return error.restate(Outcome.UNKNOWN, "the write ran, but whether its condition held is unknown: ");
+        }
+        return error;
+    }
 }

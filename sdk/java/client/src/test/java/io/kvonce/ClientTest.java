@@ -76,6 +76,10 @@ class ClientTest {
         exchange.close();
     }
 
+    private static Cluster newCluster(List<String> urls) {
+        return new Cluster(urls, null, null, Scope.of(urls, null, null));
+    }
+
     @Test
     void errorKeepsItsKeyOutOfItsText() {
         replies.put("process/c/m", () -> "409 {'code':'LATER_KEY_EXISTS','outcome':'not_applied','key':'log/secret'}");
@@ -121,7 +125,7 @@ class ClientTest {
     @Test
     void interruptDoesNotCountAgainstTheNode() {
         String url = "http://127.0.0.1:" + node.getAddress().getPort() + "/v1/inbox/";
-        Cluster cluster = new Cluster(List.of(url + "a", url + "b"), null, null);
+        Cluster cluster = newCluster(List.of(url + "a", url + "b"));
         List<String> before = cluster.rotation();
         Request<String> request = new Request<>(Request.Kind.READ, "GET", "", new byte[0], response -> "");
         request.stamp = () -> {
@@ -290,7 +294,7 @@ class ClientTest {
 
     @Test
     void writeThatCannotFinishAfterItsWaitIsNotSent() throws Exception {
-        Cluster cluster = new Cluster(List.of("http://127.0.0.1:" + node.getAddress().getPort()), null, null);
+        Cluster cluster = newCluster(List.of("http://127.0.0.1:" + node.getAddress().getPort()));
         cluster.writeDelayMillis.note(2000);
         cluster.calls.drainPermits();
         Request<Decision> request = new Request<>(

@@ -1,0 +1,118 @@
+package io.kvonce;
+
+import java.util.NavigableSet;
+import java.util.OptionalLong;
+import java.util.TreeSet;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * The registration with which the clients of one scope number their writes. Nothing renews or closes
+ * it. Once it is unusable, new writes take another, and the cluster lets it expire.
+ */
+final class SharedRegistration {
+    /** A secret that was never registered is dropped after this long, so that the table stays small. */
+    private static final long UNREGISTERED_MILLIS = 60_000;
+    /** After the cluster has rejected the registration, writes do not ask again for this long. */
+    private static final long REJECTED_MILLIS = 1000;
+    /** An unresolved write keeps all later responses in the cluster, so only this many may follow it. */
+    private static final int WRITES_AFTER_UNRESOLVED = 64;
+    private static final int LARGE_RESPONSE_BYTES = 4096;
+
+    final String secret = Bytes.hexToken();
+
+    /** The numbers of the successful writes whose large responses cannot be acknowledged yet. */
+    private final NavigableSet<Long> largeResponses = new TreeSet<>();
+    private @Nullable Identity identity;
+    private @Nullable String rejection;
+    /** Has the time at which each outstanding write was sent. The cluster's window replaces this one. */
+    private SequenceNumbers<Lifetime.Moment> numbers = new SequenceNumbers<>(1);
+    private Lifetime.Moment idleSince = Lifetime.Moment.now();
+    private long idleLimitMillis = UNREGISTERED_MILLIS;
+    private long lastSequence = Long.MAX_VALUE;
+    private boolean retired;
+
+    /** Returns null until the cluster has accepted the registration. */
+    synchronized @Nullable Identity identity() {
+        return identity;
+    }
+
+    /** Returns why the cluster rejected the registration, or null. */
+    synchronized @Nullable String rejection() {
+        return rejection;
+    }
+
+    /** Records the response to a registration. Concurrent first writes get the same one. */
+    synchronized void accept(Identity.Terms terms, Lifetime.Moment arrived) {
+        if (identity == null) {
+            identity = terms.identity();
+            rejection = null;
+            numbers = new SequenceNumbers<>(terms.window());
+            idleSince = arrived;
+            idleLimitMillis = terms.ttlMillis() / 2;
+        }
+    }
+
+    /** Records a rejected registration, unless a concurrent one has succeeded. */
+    synchronized void reject(String reason) {
+        if (identity == null) {
+            rejection = reason;
+            idleSince = Lifetime.Moment.now();
+            idleLimitMillis = REJECTED_MILLIS;
+        }
+    }
+
+    synchronized boolean isUsable() {
+        boolean hasNumbers = !numbers.isFull() && numbers.next() <= lastSequence;
+        return !retired && hasNumbers && idleSince.age() < idleLimitMillis;
+    }
+
+    /** Returns the number for a write that is about to be sent, or nothing if this has become unusable. */
+    synchronized OptionalLong assign(Lifetime.Moment sent) {
+        return isUsable() ? OptionalLong.of(numbers.assign(sent)) : OptionalLong.empty();
+    }
+
+    synchronized long firstOutstanding() {
+        return numbers.firstOutstanding();
+    }
+
+    /** Settles a successful write, and returns whether a large response can now be acknowledged. */
+    synchronized boolean settleApplied(long sequence, int responseBytes) {
+        if (responseBytes > LARGE_RESPONSE_BYTES) {
+            largeResponses.add(sequence);
+        }
+        noteActivity(numbers.settle(sequence));
+        return forgetSettledResponses();
+    }
+
+    /** Settles a write that will never be applied. Only one that reached the log has renewed the registration. */
+    synchronized void settleNotApplied(long sequence, boolean reachedLog) {
+        Lifetime.Moment sent = numbers.settle(sequence);
+        if (reachedLog) {
+            noteActivity(sent);
+        }
+        forgetSettledResponses();
+    }
+
+    /** Leaves a write outstanding, so that the cluster keeps its response for a repeat. */
+    synchronized void leaveUnresolved(long sequence) {
+        lastSequence = Math.min(lastSequence, sequence + WRITES_AFTER_UNRESOLVED);
+    }
+
+    synchronized void retire() {
+        retired = true;
+    }
+
+    private void noteActivity(Lifetime.Moment sent) {
+        if (sent.monotonic() >= idleSince.monotonic()) {
+            idleSince = sent;
+        }
+    }
+
+    /** Returns whether the first outstanding number has passed a large response. */
+    private boolean forgetSettledResponses() {
+        NavigableSet<Long> settled = largeResponses.headSet(numbers.firstOutstanding(), false);
+        boolean found = !settled.isEmpty();
+        settled.clear();
+        return found;
+    }
+}

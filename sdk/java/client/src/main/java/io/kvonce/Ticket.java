@@ -1,0 +1,56 @@
+package io.kvonce;
+
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+
+/**
+ * The idempotency key of an unresolved default write: all that another process needs to repeat it.
+ * Every SDK uses the same text.
+ */
+record Ticket(Identity identity, long sequence, long firstOutstanding, String salt) {
+    // The middle dot is not ASCII, so a client or node that knows no tickets rejects the text instead
+    // of running the write again under a new key.
+    private static final String PREFIX = "kvonce-write\u00b7";
+    // The second form finds a ticket whose middle dot was escaped or replaced on its way.
+    private static final Pattern TRACE = Pattern.compile("kvonce-write(\u00b7|.{0,8}[0-9a-f]{32}\\.)");
+    private static final Pattern FORM = Pattern.compile(PREFIX
+            + "(?<cluster>[0-9a-f]{32})\\.(?<client>\\d{1,19})\\.(?<sequence>\\d{1,19})\\.(?<first>\\d{1,19})"
+            + "\\.(?<salt>[0-9a-f]{32})\\.(?<secret>[0-9a-f]{32})");
+
+    /** Returns whether a key is a ticket, or what is left of one. It must then never run as a new key. */
+    static boolean resembles(String key) {
+        return TRACE.matcher(key).find();
+    }
+
+    static Ticket parse(String key) {
+        Matcher parts = FORM.matcher(key.strip());
+        if (!parts.matches()) {
+            throw damaged();
+        }
+        Identity identity = new Identity(parts.group("cluster"), parts.group("client"), parts.group("secret"));
+        return new Ticket(identity, number(parts.group("sequence")), number(parts.group("first")), parts.group("salt"));
+    }
+
+    private static long number(String digits) {
+        try {
+            return Long.parseLong(digits);
+        } catch (NumberFormatException e) {
+            throw damaged();
+        }
+    }
+
+    private static KvonceException damaged() {
+        String text = "the error's idempotency key is damaged or truncated; pass it unchanged";
+        return KvonceException.unknown("INVALID_ARGUMENT", text, null);
+    }
+
+    /** Returns whether the write was applied, and its response was then acknowledged. */
+    boolean isAcknowledged() {
+        return firstOutstanding > sequence;
+    }
+
+    String text() {
+        return PREFIX + identity.clusterId() + "." + identity.clientId() + "." + sequence + "." + firstOutstanding
+                + "." + salt + "." + identity.secret();
+    }
+}

@@ -18,8 +18,9 @@ import type { Access } from "./access.js";
 import { KeyInfo } from "./entry.js";
 import { now, Term } from "./lifetime.js";
 import { aborted, notApplied, type Registrar } from "./registrar.js";
-import { asKvonceError, marginMs, type Registration, Write, writeOf } from "./registration.js";
+import { marginMs, type Registration, Write, writeOf } from "./registration.js";
 import type { Limits, Reply } from "./request.js";
+import { asKvonceError } from "./sequenced-request.js";
 import { Watch } from "./watch.js";
 import { planWatch, type WatchOptions } from "./watch-options.js";
 

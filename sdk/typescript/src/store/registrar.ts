@@ -1,13 +1,12 @@
 // Registers a session when it first writes, and again after its registration has ended.
 
-import { randomBytes } from "node:crypto";
-
 import { errorFor, KvonceError } from "../core/errors.js";
-import { parseObject } from "../core/json.js";
 import { msUntil, settleBy, sleepUntil } from "../core/timing.js";
+import { randomHex, registerRequest } from "./identity.js";
 import { instantAt, now } from "./lifetime.js";
-import { asKvonceError, type Decode, isOver, type Owner, Registration, withOutcome, Write } from "./registration.js";
-import type { Limits, Reply } from "./request.js";
+import { type Decode, isOver, type Owner, Registration, Write } from "./registration.js";
+import type { Limits } from "./request.js";
+import { asKvonceError, withOutcome } from "./sequenced-request.js";
 
 const MAX_RESENDS = 3;
 const DRAIN_POLL_MS = 10;
@@ -58,14 +57,11 @@ export class Registrar {
 
   async #register(timeoutMs: number): Promise<KvonceError | undefined> {
     const started = now();
-    const headers = { "Kvonce-Secret": randomBytes(16).toString("hex") };
-    const decode = ({ body, sentAt }: Reply): Registration =>
-      new Registration(this.#owner, headers, parseObject(body), instantAt(sentAt, started));
-    const request = { kind: "read", method: "POST", path: `/v1/clients/register?${this.#query}` } as const;
     const forget = this.#track();
     try {
       const limits = { timeoutMs, signal: this.#closed };
-      const registration = await this.#owner.transport.send({ ...request, headers, decode }, limits);
+      const registered = await this.#owner.transport.send(registerRequest(randomHex(), this.#query), limits);
+      const registration = new Registration(this.#owner, registered, instantAt(registered.sentAt, started));
       await registration.restartIfLate({ ...limits, timeoutMs: msUntil(started.monotonic + timeoutMs) });
       this.current = registration;
       void this.current.renew().finally(forget);

@@ -1,13 +1,13 @@
-// One registration in the cluster's client registry, and the sequenced writes made under it.
+// A session's registration in the cluster's client registry, and the writes made under it.
 
-import { randomBytes } from "node:crypto";
-
-import { AuthError, errorFor, KvonceError, type Outcome, ResultUnavailableError } from "../core/errors.js";
-import { type JsonObject, parseObject, readInteger, readString } from "../core/json.js";
+import { AuthError, errorFor, KvonceError } from "../core/errors.js";
+import { type JsonObject, parseObject } from "../core/json.js";
 import { msUntil, onAbort, sleepUntil } from "../core/timing.js";
-import type { Failure } from "./failure.js";
+import { type Identity, randomHex, type Registered, upkeepRequest } from "./identity.js";
 import { type Instant, instantAt, type Lost, now, Term } from "./lifetime.js";
 import type { Limits, Reply } from "./request.js";
+import { SequenceNumbers } from "./sequence-numbers.js";
+import { asKvonceError, type Position, SequencedRequest, withOutcome } from "./sequenced-request.js";
 import type { Transport } from "./transport.js";
 
 /** An unused registration is closed after this long, so a forgotten session leaks nothing. */
@@ -38,18 +38,6 @@ export function isOver({ status, code }: KvonceError): boolean {
   return gone || code === "WRONG_SECRET";
 }
 
-/** Narrows what the transport throws, which is always a KvonceError. */
-export function asKvonceError(error: unknown): KvonceError {
-  if (error instanceof KvonceError) return error;
-  throw error;
-}
-
-export function withOutcome(error: KvonceError, outcome: Outcome, message = error.message): KvonceError {
-  const { code, status, retryAfterMs, key, cause } = error;
-  const details = { code, status, retryAfterMs, key, cause, outcome };
-  return outcome === "applied" ? new ResultUnavailableError(message, details) : errorFor(message, details);
-}
-
 /**
  * One entry in the cluster's client registry, which deduplicates a session's writes. The client
  * renews it while it has `writes` in flight or `holders`, which are ephemeral keys and locks, and
@@ -57,40 +45,33 @@ export function withOutcome(error: KvonceError, outcome: Outcome, message = erro
  */
 export class Registration {
   readonly owner: Owner;
-  readonly headers: Record<string, string>;
-  readonly query: string;
+  readonly identity: Identity;
   readonly ttlMs: number;
   readonly retryDelayMs: number;
   term: Term;
   readonly writes = new Set<object>();
   readonly holders = new Set<unknown>();
-  /** In ascending order. */
-  readonly #outstanding = new Set<number>();
+  readonly #numbers: SequenceNumbers;
   readonly #abandoned = new Map<number, Write<unknown>>();
-  readonly #window: number;
   /** The writes that wait for space in the window. */
   readonly #waiting = new Map<object, AbortController>();
   /** The writes that have space, but no number yet. */
   readonly #admitted = new Set<object>();
-  #next = 1;
   #usedAt = performance.now();
   #resolving = false;
   #closed = false;
 
-  constructor(owner: Owner, headers: Record<string, string>, json: JsonObject, sent: Instant) {
-    const ids = { cluster_id: readString(json, "cluster_id"), client_id: readString(json, "client_id") };
+  constructor(owner: Owner, { identity, ttlMs, window }: Registered, sent: Instant) {
     this.owner = owner;
-    this.headers = headers;
-    this.query = new URLSearchParams(ids).toString();
-    this.ttlMs = Number(readInteger(json, "ttl_ms"));
-    this.#window = Number(readInteger(json, "window"));
+    this.identity = identity;
+    this.ttlMs = ttlMs;
+    this.#numbers = new SequenceNumbers(window);
     this.retryDelayMs = Math.min(1000, this.ttlMs / 10);
     this.term = new Term(sent, this.ttlMs - marginMs(this.ttlMs), LAPSE, owner.lost);
   }
 
   get firstOutstanding(): number {
-    const [first = this.#next] = this.#outstanding;
-    return first;
+    return this.#numbers.firstOutstanding;
   }
 
   /**
@@ -130,8 +111,7 @@ export class Registration {
 
   assign(write: object): number {
     this.#admitted.delete(write);
-    this.#outstanding.add(this.#next);
-    return this.#next++;
+    return this.#numbers.assign();
   }
 
   /** Keeps a write outstanding until it is cancelled, or its response is known. */
@@ -142,7 +122,7 @@ export class Registration {
 
   /** Lets the next request acknowledge a write, which also stops it from ever running. */
   settle(sequence: number, write: object): void {
-    this.#outstanding.delete(sequence);
+    this.#numbers.settle(sequence);
     this.#abandoned.delete(sequence);
     this.writes.delete(write);
     this.#waiting.delete(write);
@@ -198,20 +178,14 @@ export class Registration {
   }
 
   #hasSpace(): boolean {
-    return this.#next + this.#admitted.size - this.firstOutstanding < this.#window;
+    return this.#numbers.hasSpace(this.#admitted.size);
   }
 
   /** Returns when the successful attempt was sent. */
-  #call(name: string, flag: string, limits: Limits): Promise<Instant> {
+  async #call(route: "keepalive" | "close", flag: string, limits: Limits): Promise<Instant> {
     const started = now();
-    const decode = (reply: Reply): Instant => {
-      parseObject(reply.body);
-      return instantAt(reply.sentAt, started);
-    };
-    const path = `/v1/clients/${name}?${this.query}${flag}`;
-    const stamp = (): string => `&first_outstanding=${this.firstOutstanding}`;
-    const { headers, owner } = this;
-    return owner.transport.send({ kind: "read", method: "POST", path, headers, stamp, urgent: true, decode }, limits);
+    const sentAt = await this.owner.transport.send(upkeepRequest(route, this.identity, this.#numbers, flag), limits);
+    return instantAt(sentAt, started);
   }
 
   async #resolveAbandoned(): Promise<void> {
@@ -259,15 +233,15 @@ export class Write<T> {
   denied = false;
   #body: string;
   readonly #decode: Decode<T>;
-  readonly #salt = randomBytes(16).toString("hex");
+  readonly #sequenced: SequencedRequest;
   #sequence = 0;
-  #reachedServer = false;
   #final: { value: T } | KvonceError | undefined;
 
   constructor(registration: Registration, body: string, decode: Decode<T>) {
     this.registration = registration;
     this.#body = body;
     this.#decode = decode;
+    this.#sequenced = new SequencedRequest(registration.identity, randomHex(), () => this.#position());
   }
 
   async send({ timeoutMs, signal }: Limits, { urgent = false } = {}): Promise<T> {
@@ -285,7 +259,7 @@ export class Write<T> {
 
   /** Returns the write's result if it was applied. Otherwise it makes sure that it never is. */
   async resolve(limits: Limits): Promise<T> {
-    const result = this.#final ?? (await this.#request("&cancel", limits, true));
+    const result = this.#final ?? (await this.#cancel(limits, true));
     if (this.#final || !(result instanceof KvonceError)) return this.#settle(result);
     const { outcome, status = 0, message } = result;
     if (outcome === "applied" || outcome === "not_applied") return this.#settle(withOutcome(result, outcome));
@@ -296,11 +270,11 @@ export class Write<T> {
 
   /** Sends the write, and cancels it if it is refused: a proxy may have sent an earlier copy. */
   async #submit(deadline: number, signal: Limits["signal"], urgent: boolean): Promise<{ value: T } | KvonceError> {
-    const first = await this.#request("", { timeoutMs: msUntil(deadline), signal }, urgent);
-    if (!(first instanceof KvonceError) || first.outcome !== "refused" || !this.#reachedServer) return first;
+    const first = await this.#request({ timeoutMs: msUntil(deadline), signal }, urgent);
+    if (!(first instanceof KvonceError) || first.outcome !== "refused" || this.#sequenced.rejections === 0) return first;
     if (first.code === "WRONG_CLUSTER" && first.status === 410) return first; // the restored log has no such write
     if ([400, 413, 501].includes(first.status ?? 0)) this.#body = STAND_IN;
-    const final = await this.#request("&cancel", { timeoutMs: msUntil(deadline), signal }, urgent);
+    const final = await this.#cancel({ timeoutMs: msUntil(deadline), signal }, urgent);
     if (!(final instanceof KvonceError) || final.outcome === "applied") return final;
     if (final.outcome === "not_applied") return final.code === "CANCELLED" ? withOutcome(first, "not_applied") : final;
     const message = `the write was refused, but a proxy may have sent another copy: ${first.message}`;
@@ -308,30 +282,27 @@ export class Write<T> {
     return new AuthError(message, { code: first.code, status: first.status, outcome: "unknown" });
   }
 
-  async #request(flag: string, limits: Limits, urgent: boolean): Promise<{ value: T } | KvonceError> {
+  #cancel(limits: Limits, urgent: boolean): Promise<{ value: T } | KvonceError> {
+    this.#sequenced.cancel();
+    return this.#request(limits, urgent);
+  }
+
+  async #request(limits: Limits, urgent: boolean): Promise<{ value: T } | KvonceError> {
     const { registration } = this;
-    const { headers, owner } = registration;
-    const path = `/v1/txn?${registration.query}&salt=${this.#salt}${flag}`;
-    const stamp = (): string => {
-      this.#sequence ||= registration.assign(this);
-      return `&sequence=${this.#sequence}&first_outstanding=${Math.min(registration.firstOutstanding, this.#sequence)}`;
-    };
-    const decode = (reply: Reply): { value: T } => {
-      if (!reply.headers.has("Kvonce-Index")) throw new TypeError("the response is not from the log");
-      return { value: this.#decode(registration, parseObject(reply.body)) };
-    };
-    const review = (failure: Failure, responseHeaders: Headers): Failure => {
-      this.#reachedServer = true;
-      return keepIfDecided(failure, responseHeaders);
-    };
-    const request = { path, headers, body: this.#body, stamp, review, urgent, decode };
+    const decode = (reply: Reply): { value: T } => ({ value: this.#decode(registration, parseObject(reply.body)) });
+    const request = this.#sequenced.build({ method: "POST", path: "/v1/txn", body: this.#body, decode });
     try {
-      return await owner.transport.send({ kind: "write", method: "POST", ...request }, limits);
+      return await registration.owner.transport.send({ ...request, urgent }, limits);
     } catch (error) {
       registration.note(asKvonceError(error));
       this.denied = isDenial(asKvonceError(error));
       return asKvonceError(error);
     }
+  }
+
+  #position(): Position {
+    const sequence = (this.#sequence ||= this.registration.assign(this));
+    return { sequence, firstOutstanding: Math.min(this.registration.firstOutstanding, sequence) };
   }
 
   #settle(result: { value: T } | KvonceError): T {
@@ -346,12 +317,4 @@ export class Write<T> {
     writeByError.set(error, this);
     return error;
   }
-}
-
-/** Keeps an outcome that the log has decided. Any other rejection holds only for its attempt. */
-function keepIfDecided(failure: Failure, headers: Headers): Failure {
-  // A restored cluster runs nothing for the old one's clients.
-  const refused = failure.code === "WRONG_CLUSTER" || (failure.outcome !== "unknown" && !headers.has("Kvonce-Index"));
-  if (!refused) return failure;
-  return { ...failure, outcome: "refused", retry: failure.code === "ANSWERS_FULL" ? "anywhere" : failure.retry };
 }

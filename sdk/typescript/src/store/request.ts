@@ -23,7 +23,7 @@ export interface Request<T> {
   method: "GET" | "PUT" | "POST" | "DELETE";
   path: string;
   /** JSON text, or a raw value. */
-  body?: string | Uint8Array;
+  body?: string | Uint8Array | undefined;
   idempotencyKey?: string;
   headers?: Record<string, string>;
   /** Returns text to append to the path of the next attempt. */
@@ -37,6 +37,9 @@ export interface Request<T> {
   /** Throws if the reply is not what a node sends. */
   decode: (reply: Reply) => T;
 }
+
+/** A write, without what deduplicates it. */
+export type Command<T> = Pick<Request<T>, "method" | "path" | "body" | "decode">;
 
 export interface Limits {
   timeoutMs: number;

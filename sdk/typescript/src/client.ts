@@ -1,5 +1,3 @@
-import { randomUUID } from "node:crypto";
-
 import { type Data, percentEncode, toBytes, toKey } from "./core/bytes.js";
 import { checkingKey, invalid, KvonceError } from "./core/errors.js";
 import { type JsonObject, parseObject, readInteger, readObjects, readString, stringify } from "./core/json.js";
@@ -10,7 +8,6 @@ import {
   checkEndpoints,
   checkFields,
   checkFunction,
-  checkIdempotencyKey,
   checkInt64,
   checkLease,
   checkSignal,
@@ -26,6 +23,8 @@ import { type Attempt, OnceCall } from "./inbox/once.js";
 import { PendingReports } from "./inbox/pending.js";
 import { checkSerializer, type Receipt, type Serializer, type Stored } from "./inbox/result.js";
 import type { Access } from "./store/access.js";
+import { checkKeyOrTicket, ClientWrites } from "./store/client-writes.js";
+import type { ClientWrite } from "./store/default-request.js";
 import { Entry, KeyInfo } from "./store/entry.js";
 import type {
   CallOptions,
@@ -38,7 +37,8 @@ import type {
   WriteOptions,
 } from "./store/options.js";
 import { proxyNote } from "./store/proxy.js";
-import { type Limits, type Reply, type Request, VALUE_TYPE } from "./store/request.js";
+import { type Limits, type Reply, VALUE_TYPE } from "./store/request.js";
+import { scopeOf } from "./store/scope.js";
 import { Session, type SessionOptions } from "./store/session.js";
 import { tokenSource } from "./store/token.js";
 import { Transport } from "./store/transport.js";
@@ -48,6 +48,7 @@ import {
   encodeMessageTxn,
   encodeTxn,
   expecting,
+  isEphemeral,
   type MessageTxn,
   type Txn,
   type TxnResult,
@@ -76,10 +77,16 @@ const READ = { kind: "read", method: "GET" } as const;
 
 type Serialized<T> = OnceOptions & { serializer: Serializer<T> };
 
-/** A client for a kvonce cluster. Share one across your program. */
+/**
+ * A client for a kvonce cluster. Share one across your program.
+ *
+ * Each write takes effect at most once, however often the client retries it. To that end, the first
+ * write registers the process, for all its clients with the same endpoints and credentials.
+ */
 export class Client {
   readonly #access: Access;
   readonly #transport: Transport;
+  readonly #writes: ClientWrites;
   readonly #timeoutMs: number;
   readonly #pending = new PendingReports();
   /** One entry for each registration, so that a session without any can be garbage collected. */
@@ -99,6 +106,7 @@ export class Client {
       proxyNote: customFetch ? "" : proxyNote(origins),
     };
     this.#transport = new Transport(this.#access);
+    this.#writes = new ClientWrites(this.#transport, scopeOf(origins, options));
   }
 
   /**
@@ -112,8 +120,8 @@ export class Client {
   }
 
   /**
-   * Returns a session, for writes that leave no record, ephemeral keys and locks. It registers on
-   * first use, and again after it has expired.
+   * Returns a session, for ephemeral keys and locks. It registers on first use, and again after it
+   * has expired.
    */
   session(options: SessionOptions = {}): Session {
     const connection = {
@@ -159,7 +167,9 @@ export class Client {
    * Nothing else changes, and no watcher gets an event. Ephemeral and lock keys are rejected.
    */
   async refresh(key: Data, ttlMs: number, options: WriteOptions = {}): Promise<void> {
-    checkRefreshed(await this.txn({ then: [{ refresh: { key, ttlMs } }] }, options));
+    checkFields("options", options, WRITE_OPTIONS);
+    const write = txnWrite({ then: [{ refresh: { key, ttlMs } }] });
+    checkRefreshed(await this.#write({ ...write, conditional: true }, options));
   }
 
   /** Deletes a key. Deleting a missing key succeeds. */
@@ -229,12 +239,13 @@ export class Client {
     return (await this.txn({ compare: [expecting(key, expected)], then: [{ put }] }, writeOptions)).succeeded;
   }
 
-  /** Runs a transaction atomically. A failed comparison is not an error: check `succeeded`. */
+  /**
+   * Runs a transaction atomically. A failed comparison is not an error: check `succeeded`. If it has
+   * only gets and no `idempotencyKey`, it is a read, and the cluster stores nothing.
+   */
   async txn(txn: Txn, options: WriteOptions = {}): Promise<TxnResult> {
     checkFields("options", options, WRITE_OPTIONS);
-    const encoded = encodeTxn(txn);
-    const decode = (reply: Reply): TxnResult => decodeTxnResult(encoded, parseObject(reply.body));
-    return this.#write({ method: "POST", path: "/v1/txn", body: stringify(encoded), decode }, options);
+    return this.#write(txnWrite(txn), options);
   }
 
   /**
@@ -332,11 +343,10 @@ export class Client {
     return this.#transport.send({ ...READ, path, decode }, this.#limits(options));
   }
 
-  #write<T>(request: Omit<Request<T>, "kind">, options: WriteOptions): Promise<T> {
-    const callersKey = optional("idempotencyKey", options.idempotencyKey, checkIdempotencyKey);
-    this.#checkOpen(callersKey);
-    const idempotencyKey = callersKey ?? randomUUID();
-    return this.#transport.send({ ...request, kind: "write", idempotencyKey }, this.#limits(options));
+  #write<T>(write: ClientWrite<T>, options: WriteOptions): Promise<T> {
+    const idempotencyKey = optional("idempotencyKey", options.idempotencyKey, checkKeyOrTicket);
+    this.#checkOpen(idempotencyKey);
+    return this.#writes.send(write, idempotencyKey, this.#limits(options));
   }
 
   #track(session: Session): () => void {
@@ -364,6 +374,21 @@ export class Client {
       signal: optional("signal", signal, checkSignal),
     };
   }
+}
+
+function txnWrite(txn: Txn): ClientWrite<TxnResult> {
+  const encoded = encodeTxn(txn);
+  const operations = [...encoded.then, ...encoded.else];
+  // The key would belong to the registration that the process shares, which nothing renews.
+  if (operations.some(isEphemeral)) throw invalid("an ephemeral key needs a session; use client.session()");
+  return {
+    method: "POST",
+    path: "/v1/txn",
+    body: stringify(encoded),
+    decode: (reply) => decodeTxnResult(encoded, parseObject(reply.body)),
+    conditional: encoded.compare.length > 0,
+    onlyReads: operations.every((operation) => "get" in operation),
+  };
 }
 
 function deliveryOf(consumer: Data, key: Data, options: OnceOptions): Delivery {

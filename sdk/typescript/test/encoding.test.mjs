@@ -6,7 +6,7 @@ import { test } from "node:test";
 
 import { bytesField, readBytes } from "../dist/core/bytes.js";
 import { parse, stringify } from "../dist/core/json.js";
-import { fakeClient, noContent, text } from "./fake.mjs";
+import { fakeClient, KEYED, noContent, text } from "./fake.mjs";
 
 const KEY_PARTS = [..."/.%?#+ \\&=\0\t\né😀\ufeff", "..", "%2e", "/../", "a"];
 const STRING_PARTS = [...'"\\\n\ud800e-.$', "9007199254740993", ":12345678901234567890,", "\\u0022"];
@@ -81,7 +81,7 @@ test("keys survive URL normalization as one path segment", async () => {
   const { client, requests } = fakeClient(noContent);
   const keys = Array.from({ length: 2000 }, bytes).filter((key) => !["", ".", ".."].includes(key.toString()));
   for (const key of keys) {
-    await client.delete(key);
+    await client.delete(key, KEYED);
     const [, segment] = /^\/v1\/kv\/([^/?]+)$/.exec(requests.at(-1).path);
     assert.deepEqual(unescapeBuffer(segment), key);
   }
@@ -91,7 +91,7 @@ test("a transaction has the JSON form of the HTTP API", async () => {
   const entry = '{"key":"k","value":"\ufeffv","version":1,"create_revision":2,"mod_revision":18446744073709551615}';
   const ops = `[{"previous":${entry}},{},{"number":-9223372036854775808},{"length":3},{"deleted":2},{}]`;
   const { client, requests } = fakeClient(text(200, `{"succeeded":false,"revision":9,"ops":${ops}}`));
-  const { succeeded, revision, results } = await client.txn({
+  const txn = {
     compare: [{ key: "k", op: "<", modRevision: 2n ** 64n - 1n }],
     else: [
       { get: { key: "k" } },
@@ -101,7 +101,8 @@ test("a transaction has the JSON form of the HTTP API", async () => {
       { deleteRange: { start: "a", end: "" } },
       { put: { key: "k", value: "", ttlMs: 0.1 } },
     ],
-  });
+  };
+  const { succeeded, revision, results } = await client.txn(txn, KEYED);
   assert.equal(
     requests[0].body,
     '{"compare":[{"key":"k","op":"<","mod_revision":18446744073709551615}],"then":[],"else":[{"get":{"key":"k"}},' +

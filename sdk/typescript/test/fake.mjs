@@ -8,6 +8,9 @@ import { Client } from "kvonce";
 
 export const ENDPOINTS = ["http://127.0.0.1:1001", "http://127.0.0.1:1002", "http://127.0.0.1:1003"];
 
+/** Makes a write skip the client registry, which only registry.mjs simulates. */
+export const KEYED = { idempotencyKey: "order-1" };
+
 /** Runs a test in virtual time, which jumps to the next timer whenever the test waits. */
 export function timedTest(name, body) {
   test(name, async (t) => {

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { connectionReset, failure, fakeClient, noContent, timedTest } from "./fake.mjs";
+import { connectionReset, failure, fakeClient, KEYED, noContent, timedTest } from "./fake.mjs";
 
 const LONG_KEY = "k".repeat(300 << 10);
 const LARGE_VALUE = "v".repeat(7 << 20);
@@ -31,6 +31,6 @@ for (const [name, call] of Object.entries(calls)) {
 
 timedTest("the largest key and value are sent", async () => {
   const { client, requests } = fakeClient(noContent);
-  await client.put(Buffer.alloc(64 << 10, 0xff), Buffer.alloc(6 << 20));
+  await client.put(Buffer.alloc(64 << 10, 0xff), Buffer.alloc(6 << 20), KEYED);
   assert.equal(requests.length, 1);
 });

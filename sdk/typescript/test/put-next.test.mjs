@@ -4,12 +4,13 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inspect } from "node:util";
 
-import { fakeClient, problem } from "./fake.mjs";
+import { fakeClient, KEYED, problem } from "./fake.mjs";
 
 test("an error keeps its key out of every text", async () => {
   const key = "history/confidential";
   const { client } = fakeClient(problem(409, "LATER_KEY_EXISTS", "not_applied", { key }));
-  await assert.rejects(client.txn({ then: [{ putNext: { prefix: "history/", value: "value" } }] }), (error) => {
+  const txn = { then: [{ putNext: { prefix: "history/", value: "value" } }] };
+  await assert.rejects(client.txn(txn, KEYED), (error) => {
     assert.deepEqual(error.key, new TextEncoder().encode(key));
     for (const text of [String(error), inspect(error), JSON.stringify(error)]) {
       assert.doesNotMatch(text, /confidential|\bkey\b/);

@@ -14,6 +14,7 @@ import {
   frozen,
   inTurn,
   json,
+  KEYED,
   networkError,
   noContent,
   problem,
@@ -40,10 +41,10 @@ const ambiguous = {
 for (const [name, first] of Object.entries(ambiguous)) {
   timedTest(`after ${name}, a write is repeated unchanged on another node`, async () => {
     const { client, requests } = fakeClient(inTurn(first, json({ value: 7 })));
-    assert.equal(await client.increment("k"), 7n);
+    assert.equal(await client.increment("k", KEYED), 7n);
     assert.equal(requests.length, 2);
     assert.notEqual(requests[0].origin, requests[1].origin);
-    assert.match(requests[0].headers["Idempotency-Key"], /^[\w-]{36}$/);
+    assert.equal(requests[0].headers["Idempotency-Key"], KEYED.idempotencyKey);
     assert.deepEqual(requests[1].headers, requests[0].headers);
     assert.equal(requests[0].redirect, "manual");
   });
@@ -53,14 +54,14 @@ for (const [name, first] of Object.entries(ambiguous)) {
     const unauthenticated = problem(401, "UNAUTHENTICATED", "not_applied");
     for (const later of [notReady, denied, unauthenticated, reused, connectionRefused, badCertificate]) {
       const { client, requests } = fakeClient(inTurn(first, later));
-      const error = await failure(client.increment("k"));
+      const error = await failure(client.increment("k", KEYED));
       assert.ok(error instanceof OutcomeUnknownError, error.stack);
       assert.equal(error.outcome, "unknown");
       assert.equal(error.idempotencyKey, requests[0].headers["Idempotency-Key"]);
     }
-    await assert.rejects(fakeClient(inTurn(first, belowMin)).client.increment("k"), { outcome: "not_applied" });
+    await assert.rejects(fakeClient(inTurn(first, belowMin)).client.increment("k", KEYED), { outcome: "not_applied" });
     const gone = problem(410, "ANSWER_GONE", "applied");
-    await assert.rejects(fakeClient(inTurn(first, gone)).client.increment("k"), { outcome: "applied" });
+    await assert.rejects(fakeClient(inTurn(first, gone)).client.increment("k", KEYED), { outcome: "applied" });
   });
 
   timedTest(`after ${name}, a read is not applied`, async () => {
@@ -79,7 +80,7 @@ timedTest("errors have the class, code and outcome of their cause", async () => 
     [text(400, "This port requires HTTPS.\n"), UnavailableError, "UNEXPECTED_RESPONSE", "refused"],
     [text(200, "<h1>Welcome</h1>"), OutcomeUnknownError, "UNEXPECTED_RESPONSE", "unknown"],
   ]) {
-    const error = await failure(fakeClient(respond).client.put("k", "v"));
+    const error = await failure(fakeClient(respond).client.put("k", "v", KEYED));
     assert.deepEqual([error.constructor, error.code, error.outcome, error.action], [type, code, outcome, "retry"]);
   }
 });
@@ -96,21 +97,22 @@ timedTest("a proxy's problem is reported after one attempt at each node, but a t
     ['{"title": "Too', true],
   ]) {
     const { client, requests } = fakeClient(() => new Response(body, init));
-    await assert.rejects(client.put("k", "v"), { code: "UNEXPECTED_RESPONSE", outcome: "unknown" });
+    await assert.rejects(client.put("k", "v", KEYED), { code: "UNEXPECTED_RESPONSE", outcome: "unknown" });
     assert.equal(requests.length > ENDPOINTS.length, retried);
   }
 });
 
 timedTest("a certificate failure is reported after one attempt at each node", async () => {
   const { client, requests } = fakeClient(badCertificate);
-  await assert.rejects(client.put("k", "v"), { code: "TLS_FAILED", outcome: "refused", message: /UNABLE_TO_VERIFY/ });
+  const expected = { code: "TLS_FAILED", outcome: "refused", message: /UNABLE_TO_VERIFY/ };
+  await assert.rejects(client.put("k", "v", KEYED), expected);
   assert.equal(requests.length, ENDPOINTS.length);
 });
 
 timedTest("retries back off, and end at the timeout", async (clock) => {
   const { client, requests } = fakeClient(notReady);
   const start = clock.now;
-  await assert.rejects(client.put("k", "v", { timeoutMs: 4000 }), { status: 503, retryAfterMs: 1000 });
+  await assert.rejects(client.put("k", "v", { ...KEYED, timeoutMs: 4000 }), { status: 503, retryAfterMs: 1000 });
   assert.ok(Math.abs(clock.now - start - 4000) <= 1);
   assert.equal(requests[2].at, start, "each node is tried without delay");
   assert.ok(requests[3].at > start && requests[3].at < start + 100, "the first delay is shorter than Retry-After");
@@ -119,21 +121,20 @@ timedTest("retries back off, and end at the timeout", async (clock) => {
 
 timedTest("the client stays with the node that worked", async () => {
   const { client, requests } = fakeClient(inTurn(connectionRefused, noContent));
-  for (let i = 0; i < 3; i++) await client.delete("k");
+  for (let i = 0; i < 3; i++) await client.delete("k", KEYED);
   assert.equal(new Set(requests.slice(1).map((request) => request.origin)).size, 1);
-  assert.equal(new Set(requests.slice(1).map((request) => request.headers["Idempotency-Key"])).size, 3);
 });
 
 timedTest("a call that times out on a frozen node moves the next call to another", async () => {
   const { client, requests } = fakeClient(inTurn(frozen, noContent), { timeoutMs: 100 });
-  await assert.rejects(client.delete("k"), OutcomeUnknownError);
-  await client.delete("k");
+  await assert.rejects(client.delete("k", KEYED), OutcomeUnknownError);
+  await client.delete("k", KEYED);
   assert.notEqual(requests[1].origin, requests[0].origin);
 });
 
 timedTest("a request that is slow on every node succeeds, and its other attempts are aborted", async () => {
   const { client, requests } = fakeClient(after(9000, noContent));
-  await client.put("k", "v");
+  await client.put("k", "v", KEYED);
   assert.deepEqual(
     requests.map((request) => request.signal.aborted),
     [false, true, true],
@@ -143,7 +144,7 @@ timedTest("a request that is slow on every node succeeds, and its other attempts
 timedTest("a retry sends the original bytes after the caller changes its buffer", async () => {
   const { client, requests } = fakeClient(inTurn(frozen, noContent));
   const value = Buffer.from("old");
-  const put = client.put("k", value);
+  const put = client.put("k", value, KEYED);
   value.write("new");
   await put;
   assert.equal(Buffer.from(requests[1].body).toString(), "old");
@@ -166,21 +167,22 @@ timedTest("aborting a write in flight exposes its key", async () => {
 timedTest("calls beyond the limit queue, and leave the queue on a timeout or abort", async () => {
   const { client, requests } = fakeClient(after(1000, noContent));
   const { signal } = new AbortController();
-  const writes = Array.from({ length: 250 }, () => client.put("k", "v", { signal }));
+  const writes = Array.from({ length: 250 }, () => client.put("k", "v", { ...KEYED, signal }));
   await sleep(1);
   assert.equal(requests.length, 100);
   assert.equal(getEventListeners(signal, "abort").length, 1);
   const queueTimeout = { name: "UnavailableError", code: "TOO_MANY_WAITING", outcome: "refused" };
-  await assert.rejects(client.put("k", "v", { timeoutMs: 10 }), queueTimeout);
-  await assert.rejects(client.put("k", "v", { signal: AbortSignal.abort() }), AbortError);
+  await assert.rejects(client.put("k", "v", { ...KEYED, timeoutMs: 10 }), queueTimeout);
+  await assert.rejects(client.put("k", "v", { ...KEYED, signal: AbortSignal.abort() }), AbortError);
   await Promise.all(writes);
   assert.equal(requests.length, 250);
 });
 
 timedTest("a queued call is not sent just before its deadline", async () => {
   const { client, requests } = fakeClient(after(1000, noContent));
-  const writes = Array.from({ length: 100 }, () => client.put("k", "v"));
-  await assert.rejects(client.put("k", "v", { timeoutMs: 1050 }), { code: "TOO_MANY_WAITING", outcome: "refused" });
+  const writes = Array.from({ length: 100 }, () => client.put("k", "v", KEYED));
+  const expected = { code: "TOO_MANY_WAITING", outcome: "refused" };
+  await assert.rejects(client.put("k", "v", { ...KEYED, timeoutMs: 1050 }), expected);
   await Promise.all(writes);
   assert.equal(requests.length, 100);
 });

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { fakeClient, inTurn, json } from "./fake.mjs";
+import { fakeClient, inTurn, json, KEYED } from "./fake.mjs";
 
 const applied = (number) => json({ succeeded: true, revision: 7, ops: [{ number, deleted: 0, length: 0 }] });
 
@@ -14,9 +14,9 @@ function page(keys, next) {
 
 test("keepTtl and refresh are sent as transactions", async () => {
   const { client, requests } = fakeClient(inTurn(applied(0), applied(1), applied(0)));
-  await client.put("k", "v", { keepTtl: true });
-  await client.refresh("k", 1500);
-  await assert.rejects(client.refresh("k", 1500), { code: "NOT_FOUND", outcome: "not_applied" });
+  await client.put("k", "v", { ...KEYED, keepTtl: true });
+  await client.refresh("k", 1500, KEYED);
+  await assert.rejects(client.refresh("k", 1500, KEYED), { code: "NOT_FOUND", outcome: "not_applied" });
   assert.deepEqual(
     requests.slice(0, 2).map(({ body }) => JSON.parse(body).then),
     [[{ put: { key: "k", value: "v", keep_ttl: true } }], [{ refresh: { key: "k", ttl_ms: 1500 } }]],

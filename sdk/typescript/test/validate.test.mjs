@@ -3,7 +3,7 @@ import { test } from "node:test";
 
 import { Client } from "kvonce";
 
-import { ENDPOINTS, fakeClient, noContent } from "./fake.mjs";
+import { ENDPOINTS, fakeClient, KEYED, noContent } from "./fake.mjs";
 
 const invalid = (message) => ({ name: "InvalidArgumentError", outcome: "not_applied", message });
 const work = () => 1;
@@ -81,7 +81,7 @@ test("endpoints may have whitespace and a trailing slash, and clients spread ove
   const origins = new Set();
   for (let i = 0; i < 100; i++) {
     const { client, requests } = fakeClient(noContent, { endpoints: ` ${ENDPOINTS.join("/ , ")}\n` });
-    await client.delete("k");
+    await client.delete("k", KEYED);
     assert.equal(requests[0].path, "/v1/kv/k");
     origins.add(requests[0].origin);
   }

@@ -3,7 +3,7 @@ import { mock } from "node:test";
 
 import { AbortError, InvalidArgumentError, UnavailableError } from "kvonce";
 
-import { failure, fakeClient, inTurn, sleep, timedTest } from "./fake.mjs";
+import { failure, fakeClient, inTurn, KEYED, sleep, timedTest } from "./fake.mjs";
 
 const event = (name, id, data) => `event: ${name}\ndata: ${data}\n${id ? `id: ${id}\n` : ""}\n`;
 const puts = (key) =>
@@ -104,7 +104,7 @@ timedTest("watches take no slots, and abort immediately", async (clock) => {
   const cancel = new AbortController();
   const watches = Array.from({ length: 101 }, () => failure(client.watch({ key: "k", signal: cancel.signal }).next()));
   await sleep(10);
-  assert.equal(await client.increment("n"), 1n);
+  assert.equal(await client.increment("n", KEYED), 1n);
   cancel.abort();
   assert.ok((await Promise.all(watches)).every((error) => error instanceof AbortError));
   assert.equal(clock.now, 11);

@@ -30,8 +30,10 @@ export class KvonceError extends Error {
   readonly status: number | undefined;
   readonly action: Action;
   /**
-   * The key of a write. Repeat the call with it to resolve an unknown outcome. A session's write has
-   * no key and must not be repeated: pass the error to the session's `resolve` instead.
+   * If a write's outcome is `unknown` or `refused`, repeat the call with this key, unchanged, from
+   * any process. The write then takes effect once. A late repeat can fail with the outcome
+   * `applied` or `unknown`. A session's write has no key and must not be repeated: pass the error
+   * to the session's `resolve` instead.
    */
   readonly idempotencyKey: string | undefined;
   /** The delay that the cluster suggests before the next call. */

@@ -124,6 +124,12 @@ export function noResponse(endpoint: string): Failure {
   return { message: `${endpoint} did not respond in time`, code: "UNAVAILABLE", outcome: "unknown", retry: "anywhere" };
 }
 
+/** Returns the end of an error's message, which explains how to resolve an unknown outcome. */
+export function repeatAdvice(outcome: Outcome, idempotencyKey: string | undefined): string {
+  if (outcome !== "unknown" || idempotencyKey === undefined) return "";
+  return `; the write may have been applied, so repeat the call with idempotencyKey "${idempotencyKey}"`;
+}
+
 /** The failed attempts of one call. */
 export class FailureLog {
   readonly #kind: RequestKind;
@@ -136,6 +142,11 @@ export class FailureLog {
   constructor(kind: RequestKind, idempotencyKey: string | undefined) {
     this.#kind = kind;
     this.#idempotencyKey = idempotencyKey;
+  }
+
+  /** Whether the outcome of any attempt is unknown. */
+  get maybeApplied(): boolean {
+    return this.#maybeApplied;
   }
 
   /** Returns the log for one message of this batch, which the batch's attempts may have applied. */
@@ -169,6 +180,10 @@ export class FailureLog {
   notSent(cause: KvonceError): KvonceError {
     const message = `not sent after an earlier failure: ${cause.message}`;
     return this.#error({ message, code: "NOT_SENT", cause }, this.#unrecordedOutcome());
+  }
+
+  withdrawn(): KvonceError {
+    return this.#error({ message: "the request was no longer needed", code: "NOT_SENT" }, this.#unrecordedOutcome());
   }
 
   queueTimeout(timeoutMs: number): KvonceError {
@@ -208,10 +223,6 @@ export class FailureLog {
 
   #error(details: Omit<Failure, "outcome" | "retry">, outcome: Outcome): KvonceError {
     const idempotencyKey = this.#idempotencyKey;
-    const advice =
-      outcome === "unknown" && idempotencyKey !== undefined
-        ? `; the write may have been applied, so repeat the call with idempotencyKey "${idempotencyKey}"`
-        : "";
-    return errorFor(details.message + advice, { ...details, outcome, idempotencyKey });
+    return errorFor(details.message + repeatAdvice(outcome, idempotencyKey), { ...details, outcome, idempotencyKey });
   }
 }

@@ -51,8 +51,8 @@ export function registerRequest(secret: string, query: string): Request<Register
 }
 
 /**
- * Returns a keepalive or a close, which also acknowledges the settled writes. Its result is the time
- * at which the successful attempt was sent.
+ * Returns a keepalive or a close, which also acknowledges the settled writes. Its result is the
+ * time at which the successful attempt was sent.
  */
 export function upkeepRequest(
   route: "keepalive" | "close",

@@ -27,6 +27,11 @@ export function now(): Instant {
   return { monotonic: performance.now(), wall: Date.now() };
 }
 
+/** Returns the time since an instant, on the clock that has advanced further. */
+export function elapsedMs(since: Instant): number {
+  return Math.max(performance.now() - since.monotonic, Date.now() - since.wall);
+}
+
 /** Converts a time on the performance.now() clock, using an earlier instant. */
 export function instantAt(monotonic: number, earlier: Instant): Instant {
   return { monotonic, wall: earlier.wall + monotonic - earlier.monotonic };
@@ -71,7 +76,7 @@ export class Term implements Lifetime {
   }
 
   remainingMs(): number {
-    const own = this.durationMs - Math.max(performance.now() - this.#sent.monotonic, Date.now() - this.#sent.wall);
+    const own = this.durationMs - elapsedMs(this.#sent);
     const inherited = this.#parent?.remainingMs() ?? Infinity;
     if (this.#parent && inherited === 0) this.end(this.#parent.#reason);
     else if (own <= 0) this.end(this.#lapse);

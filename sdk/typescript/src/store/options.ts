@@ -32,7 +32,8 @@ export interface CallOptions {
 
 export interface WriteOptions extends CallOptions {
   /**
-   * Identifies the write across calls: 1 to 255 printable ASCII characters. Default: a random key.
+   * Identifies the write across calls: either an earlier error's `idempotencyKey`, or your own 1 to
+   * 255 printable ASCII characters. The retries within one call are deduplicated without it.
    */
   idempotencyKey?: string | undefined;
 }

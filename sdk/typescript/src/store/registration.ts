@@ -271,7 +271,7 @@ export class Write<T> {
   /** Sends the write, and cancels it if it is refused: a proxy may have sent an earlier copy. */
   async #submit(deadline: number, signal: Limits["signal"], urgent: boolean): Promise<{ value: T } | KvonceError> {
     const first = await this.#request({ timeoutMs: msUntil(deadline), signal }, urgent);
-    if (!(first instanceof KvonceError) || first.outcome !== "refused" || this.#sequenced.rejections === 0) return first;
+    if (!(first instanceof KvonceError) || first.outcome !== "refused" || !this.#sequenced.reachedServer) return first;
     if (first.code === "WRONG_CLUSTER" && first.status === 410) return first; // the restored log has no such write
     if ([400, 413, 501].includes(first.status ?? 0)) this.#body = STAND_IN;
     const final = await this.#cancel({ timeoutMs: msUntil(deadline), signal }, urgent);

@@ -26,6 +26,8 @@ export interface Request<T> {
   body?: string | Uint8Array | undefined;
   idempotencyKey?: string;
   headers?: Record<string, string>;
+  /** Called when the request leaves the client's queue. If it returns false, nothing is sent. */
+  onDequeue?: (() => boolean) | undefined;
   /** Returns text to append to the path of the next attempt. */
   stamp?: () => string;
   /** Corrects the failure that a node reported for one attempt. */
@@ -34,6 +36,8 @@ export interface Request<T> {
    * Marks a call about a grant, which must not queue behind other calls while its lease runs out.
    */
   urgent?: boolean;
+  /** Marks a read that waits in the cluster's queue, as a write does. */
+  commits?: boolean;
   /** Throws if the reply is not what a node sends. */
   decode: (reply: Reply) => T;
 }

@@ -13,14 +13,14 @@ export interface Position {
 
 /** What all attempts of one sequenced write have in common. */
 export class SequencedRequest {
-  /** How many attempts a server has responded to with an error. */
-  rejections = 0;
+  /** Whether a server has responded to an attempt with an error. */
+  reachedServer = false;
   readonly #identity: Identity;
   readonly #salt: string;
   readonly #position: () => Position;
   #cancelFlag = "";
 
-  /** The salt tells the write from another with the same number. `position` is called per attempt. */
+  /** The salt distinguishes writes with the same number. Each attempt calls `position`. */
   constructor(identity: Identity, salt: string, position: () => Position) {
     this.#identity = identity;
     this.#salt = salt;
@@ -53,7 +53,7 @@ export class SequencedRequest {
 
   /** Keeps an outcome that the log has decided. Any other rejection holds only for its attempt. */
   #review(failure: Failure, headers: Headers): Failure {
-    this.rejections++;
+    this.reachedServer = true;
     // A restored cluster runs nothing for the old one's clients.
     const refused = failure.code === "WRONG_CLUSTER" || (failure.outcome !== "unknown" && !isFromLog(headers));
     if (!refused) return failure;
@@ -62,7 +62,7 @@ export class SequencedRequest {
 }
 
 /** Only such a response resolves a sequence number. */
-export function isFromLog(headers: Headers): boolean {
+function isFromLog(headers: Headers): boolean {
   return headers.has("Kvonce-Index");
 }
 

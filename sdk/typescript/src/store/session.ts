@@ -15,7 +15,7 @@ import { closeAll, notApplied, Registrar } from "./registrar.js";
 import { type Registration, writeOf } from "./registration.js";
 import type { Limits } from "./request.js";
 import type { Transport } from "./transport.js";
-import { checkRefreshed, decodeTxnResult, encodeTxn, expecting, type Txn, type TxnResult } from "./txn.js";
+import { checkRefreshed, decodeTxnResult, encodeTxn, expecting, isEphemeral, type Txn, type TxnResult } from "./txn.js";
 
 const CALL_OPTIONS = ["timeoutMs", "signal"];
 const MAX_NAME_BYTES = 256 - " (locks)".length;
@@ -38,7 +38,7 @@ export interface LockOptions extends CallOptions {
   waitMs?: number | undefined;
 }
 
-/** The options of a write, which a sequence number identifies in place of an idempotency key. */
+/** The options of a session's write, which is resolved instead of repeated with a key. */
 type Sequenced<Options> = Omit<Options, "idempotencyKey">;
 
 /** @internal What a session uses of its client. */
@@ -53,7 +53,7 @@ export interface Connection {
   track: (session: Session) => () => void;
 }
 
-/** The writes of `Client`, deduplicated by sequence number. A lock fences them. */
+/** The writes of `Client`, under a session's own registration. A lock fences them. */
 abstract class Writer {
   /** Runs a transaction atomically. A failed comparison is not an error: check `succeeded`. */
   abstract txn(txn: Txn, options?: CallOptions): Promise<TxnResult>;
@@ -97,8 +97,8 @@ abstract class Writer {
 }
 
 /**
- * A registration whose writes leave no record. Get one from `Client.session`. Its ephemeral keys
- * and locks keep the process alive until they are released or lost.
+ * A registration that owns ephemeral keys and locks. Get one from `Client.session`. They keep the
+ * process alive until they are released or lost.
  */
 export class Session extends Writer {
   readonly #connection: Connection;
@@ -245,10 +245,6 @@ function checkTtl(name: string, value: unknown): number {
   const ms = checkDuration(name, value);
   if (ms >= 1000) return ms;
   throw invalid(`${name} is in milliseconds and must be at least client_ttl_min_ms (5000 by default), not ${ms}`);
-}
-
-function isEphemeral({ put }: JsonObject): boolean {
-  return (put as JsonObject | undefined)?.ephemeral === true;
 }
 
 function lockLabel(name: string | undefined): string {

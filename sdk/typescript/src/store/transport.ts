@@ -49,11 +49,12 @@ export class Transport {
       throw failures.queueTimeout(waitMs);
     }
     try {
-      const delayMs = request.kind === "read" ? 0 : this.writeDelayMs.get(0);
+      const delayMs = commits(request) ? this.writeDelayMs.get(0) : 0;
       const remainingMs = deadline - performance.now();
       if (waitedTooLong(limits.timeoutMs, remainingMs, delayMs)) {
         throw failures.queueTimeout(Math.round(limits.timeoutMs - remainingMs));
       }
+      if (request.onDequeue?.() === false) throw failures.withdrawn();
       return await this.#call(request, { ...limits, delayMs }, deadline, failures);
     } finally {
       limiter.release();
@@ -67,7 +68,7 @@ export class Transport {
     try {
       return await call.run();
     } finally {
-      if (call.onlySlow && request.kind !== "read" && !limits.signal?.aborted) {
+      if (call.onlySlow && commits(request) && !limits.signal?.aborted) {
         // The delay is at least that long. Ignoring it would triple the writes of the worst overload.
         this.writeDelayMs.note(Math.max(performance.now() - start, this.writeDelayMs.get(0)));
       }
@@ -78,7 +79,7 @@ export class Transport {
     const start = performance.now();
     const result = await this.#attempt(endpoint, request, signal);
     const isFinal = "value" in result || result.retry === "nowhere";
-    if (isFinal && request.kind !== "read") this.writeDelayMs.note(performance.now() - start);
+    if (isFinal && commits(request)) this.writeDelayMs.note(performance.now() - start);
     return result;
   }
 
@@ -104,6 +105,10 @@ export class Transport {
     }
     return { method, headers, body: body ?? null, redirect: "manual", signal };
   }
+}
+
+function commits(request: Request<unknown>): boolean {
+  return request.kind !== "read" || request.commits === true;
 }
 
 /**

@@ -174,6 +174,10 @@ export function checkRefreshed({ results }: TxnResult): void {
   throw new KvonceError("the key does not exist or has expired", { code: "NOT_FOUND", outcome: "not_applied" });
 }
 
+export function isEphemeral({ put }: JsonObject): boolean {
+  return (put as JsonObject | undefined)?.ephemeral === true;
+}
+
 export function encodeTxn(txn: unknown): EncodedTxn {
   const encoded = encodeBranches(checkFields("the transaction", txn, ["compare", "then", "else"]));
   if (isEmpty(encoded)) throw invalid("the transaction must have at least one entry in compare, then or else");

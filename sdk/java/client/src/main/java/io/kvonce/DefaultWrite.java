@@ -90,10 +90,11 @@ final class DefaultWrite<T> {
         } catch (Superseded e) {
             return;
         } catch (KvonceException e) {
-            if (!isRejection(e)) {
+            if (isRejection(e)) {
+                registration.reject(describe(e));
+            } else if (registration.identity() == null) {
                 throw e.restate(Outcome.NOT_APPLIED, "");
             }
-            registration.reject(describe(e));
         }
     }
 
@@ -150,7 +151,7 @@ final class DefaultWrite<T> {
         if (reviewed.outcome() == Outcome.NOT_APPLIED) {
             registration.settleNotApplied(sequence, call.wasRejectedByLog());
         } else {
-            registration.leaveUnresolved(sequence);
+            registration.leaveUnresolved();
         }
         if (registryCannotTake(call, reviewed)) {
             return fallBack(describe(reviewed));

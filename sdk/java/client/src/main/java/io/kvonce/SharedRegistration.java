@@ -94,8 +94,9 @@ final class SharedRegistration {
     }
 
     /** Leaves a write outstanding, so that the cluster keeps its response for a repeat. */
-    synchronized void leaveUnresolved(long sequence) {
-        lastSequence = Math.min(lastSequence, sequence + WRITES_AFTER_UNRESOLVED);
+    synchronized void leaveUnresolved() {
+        long lastAssigned = numbers.next() - 1;
+        lastSequence = Math.min(lastSequence, lastAssigned + WRITES_AFTER_UNRESOLVED);
     }
 
     synchronized void retire() {

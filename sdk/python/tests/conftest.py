@@ -7,10 +7,14 @@ import kvonce
 import pytest
 from kvonce._inbox import lease as _lease
 from kvonce._inbox import once as _once
+from kvonce._store import client_write as _client_write
 from kvonce._store import cluster as _cluster
+from kvonce._store import kv as _kv
 from kvonce._store import pool as _pool
 from kvonce._store import recent as _recent
 from kvonce._store import runner as _runner
+from kvonce._store import shared_registration as _shared_registration
+from kvonce._store.fallback_log import FallbackLog
 from support import BlockingAsyncClient
 
 
@@ -24,6 +28,13 @@ def patient_attempts(request, monkeypatch):
     """In real time, a stalled machine must not cause a retry that the test did not script."""
     if "clock" not in request.fixturenames:
         monkeypatch.setattr(_cluster, "_FIRST_ATTEMPT_LIMIT", 120)
+
+
+@pytest.fixture(autouse=True)
+def unregistered_process(monkeypatch):
+    """The tests' scripted clusters have the same endpoints, so they would share a registration."""
+    monkeypatch.setattr(_shared_registration, "_tables", {})
+    monkeypatch.setattr(_client_write, "fallback_log", FallbackLog())
 
 
 @pytest.fixture
@@ -87,7 +98,7 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch):
     clock = Clock()
-    for module in (_cluster, _lease, _once, _pool, _recent, _runner):
+    for module in (_client_write, _cluster, _kv, _lease, _once, _pool, _recent, _runner):
         monkeypatch.setattr(module, "time", clock)
     # An attempt's thread runs in real time, in which a stalled machine must not make it slow.
     monkeypatch.setattr(_runner, "_wait_for_first", lambda attempts, _: wait(attempts, 120, FIRST_COMPLETED))

@@ -42,7 +42,7 @@ def url():
 def test_the_async_client_reuses_its_connection(url):
     async def main():
         async with kvonce.AsyncClient(url, timeout=DEADLINE) as client:
-            return await client.increment("n"), await client.increment("n")
+            return [await client.increment("n", idempotency_key="k") for _ in range(2)]
 
     first, second = asyncio.run(main())
     assert first == second
@@ -60,7 +60,7 @@ def test_a_connection_that_closes_as_it_opens_is_retried(url, monkeypatch):
 
     async def main():
         async with kvonce.AsyncClient(url, timeout=DEADLINE) as client:
-            return await client.increment("n")
+            return await client.increment("n", idempotency_key="k")
 
     monkeypatch.setattr(AnyIOStream, "get_extra_info", get_extra_info)
     assert asyncio.run(main()) > 0
@@ -69,11 +69,11 @@ def test_a_connection_that_closes_as_it_opens_is_retried(url, monkeypatch):
 
 def test_a_connection_is_reused_only_in_its_own_process(url, monkeypatch):
     with kvonce.Client(url, timeout=DEADLINE) as client:
-        first = client.increment("n")
-        assert client.increment("n") == first
+        first = client.increment("n", idempotency_key="k")
+        assert client.increment("n", idempotency_key="k") == first
         parent_pool = client._runner._pool
         monkeypatch.setattr(os, "getpid", lambda: -1)
-        assert client.increment("n") != first
+        assert client.increment("n", idempotency_key="k") != first
     for transport in parent_pool.drain():
         transport.close()
 
@@ -143,7 +143,7 @@ def test_a_blocking_lookup_does_not_use_up_its_attempt(monkeypatch):
     transport = SlowLookups(monkeypatch)
     monkeypatch.setattr(runner.Runner, "_send", lambda _, step: runner._exchange(transport, step))
     with kvonce.Client("http://node.test") as client:
-        assert client.increment("n") == 1
+        assert client.increment("n", idempotency_key="k") == 1
 
 
 def test_the_second_attempt_outlasts_a_slow_lookup(monkeypatch):
@@ -157,7 +157,7 @@ def test_the_second_attempt_outlasts_a_slow_lookup(monkeypatch):
 
     async def main(timeout):
         async with kvonce.AsyncClient("http://node.test", timeout=timeout) as client:
-            return await client.increment("n")
+            return await client.increment("n", idempotency_key="k")
 
     async def no_sleep(_):
         pass

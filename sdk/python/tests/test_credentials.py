@@ -3,7 +3,7 @@ import os
 import httpx
 import kvonce
 import pytest
-from support import Nodes
+from support import DECIDED, Nodes
 
 
 def test_token_for_a_remote_plaintext_endpoint_is_rejected(kind):
@@ -20,7 +20,7 @@ def test_pipe_is_read_once(kind, caplog):
     reader, writer = os.pipe()
     os.write(writer, b"s3cret\n")
     os.close(writer)
-    nodes = Nodes(httpx.Response(204, headers={"Kvonce-Revision": "1"}))
+    nodes = Nodes(httpx.Response(204, headers={"Kvonce-Revision": "1"} | DECIDED))
     client = nodes.client(kind, token_file=f"/dev/fd/{reader}")
     os.close(reader)
     client.delete("k")

@@ -16,7 +16,7 @@ from support import URLS, Nodes, problem
 
 @pytest.mark.parametrize("name", [None, "", "shop"])
 def test_session_and_its_locks_are_named(name):
-    nodes = Nodes(problem(403, "NOT_ALLOWED", "refused"))
+    nodes = Nodes(register=[problem(403, "NOT_ALLOWED", "refused")])
     options = {"transport": httpx.MockTransport(nodes), "timeout": 600}
 
     async def main():
@@ -32,7 +32,7 @@ def test_session_and_its_locks_are_named(name):
                 call(client.session(name=name), "k")
     default = default_name().decode()
     expected = {None: [default, f"{default}(locks)"], "": ["", "locks"], "shop": ["shop", "shop (locks)"]}
-    assert [request.url.params["name"] for request in nodes.requests] == expected[name] * 2
+    assert [request.url.params["name"] for request in nodes.registry_requests] == expected[name] * 2
 
 
 @pytest.mark.parametrize(

@@ -9,10 +9,10 @@ import kvonce
 import pytest
 from kvonce import Compare, Op
 from kvonce._encoding import bytes_field, dump_json
-from support import Nodes, ok
+from support import DECIDED, Nodes, ok
 
 PIECES = [b"..", b"%2e", b"%2F", b"\xff", *(character.encode() for character in '/.%?#+&="\\ \0aé😀\ufeff')]
-WRITTEN = httpx.Response(204, headers={"Kvonce-Revision": "9"})
+WRITTEN = httpx.Response(204, headers={"Kvonce-Revision": "9"} | DECIDED)
 
 
 def samples(seed, count=300):
@@ -50,8 +50,8 @@ def test_any_key_and_value_survives_the_url_and_json():
         assert client.compare_and_swap(key, value, key)
         assert client.get(key) == kvonce.Entry(key, value, 1, 2, 2**64 - 1, None)
         put, txn, _ = nodes.requests
-        _, _, _, segment = put.url.raw_path.split(b"/")
-        assert (unquote_to_bytes(segment), put.url.query, put.content) == (key, b"", value)
+        _, _, _, segment = put.url.raw_path.partition(b"?")[0].split(b"/")
+        assert (unquote_to_bytes(segment), put.content) == (key, value)
         [compare] = json.loads(txn.content)["compare"]
         assert (field(compare, "key"), field(compare, "value")) == (key, value)
 

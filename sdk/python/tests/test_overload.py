@@ -12,7 +12,7 @@ import kvonce
 import pytest
 from kvonce._store import cluster as _cluster
 from kvonce.asgi import IdempotencyMiddleware
-from support import BUSY, URLS, Nodes, frozen, granted, inbox_call, ok, problem
+from support import BUSY, DECIDED, URLS, Nodes, frozen, granted, inbox_call, ok, problem
 
 DEADLINE = 120
 delays = pytest.mark.parametrize("delay", [3.1, 6, 9])
@@ -81,7 +81,7 @@ def test_the_blocking_client_accepts_the_response_to_a_slow_attempt(monkeypatch)
     retried, finished = threading.Event(), threading.Event()
     monkeypatch.setattr(_cluster, "_FIRST_ATTEMPT_LIMIT", 0.05)
     try:
-        assert Nodes(respond_after_the_retry, hang).client().increment("n") == 1
+        assert Nodes(respond_after_the_retry, hang).client().increment("n", idempotency_key="k") == 1
     finally:
         finished.set()
 
@@ -192,7 +192,7 @@ def test_the_blocking_client_needs_no_thread_while_writes_are_quick(clock):
     client = Nodes(respond).client()
     for _ in range(4):
         client.increment("n")
-    assert in_callers_thread == [False, True, True, False]
+    assert in_callers_thread == [True, True, True, False]
 
 
 def test_a_grant_for_a_retry_is_used_although_the_slow_attempt_found_a_holder(clock):
@@ -220,8 +220,11 @@ def test_a_finalizer_can_write_while_the_interpreter_exits():
     program = f"""
 import httpx, kvonce
 
+fields = dict(value=1, cluster_id="ab", client_id="1", ttl_ms=300_000, window=1)  # for both requests
+
 class Owner:
-    client = kvonce.Client({URLS}, transport=httpx.MockTransport(lambda _: httpx.Response(200, json=dict(value=1))))
+    transport = httpx.MockTransport(lambda _, fields=fields: httpx.Response(200, json=fields, headers={DECIDED}))
+    client = kvonce.Client({URLS}, transport=transport)
 
     def __del__(self):
         print(self.client.increment("n"))

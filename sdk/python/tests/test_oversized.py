@@ -4,7 +4,7 @@ import httpx
 import kvonce
 import pytest
 from kvonce import BatchItem, Op
-from support import RESET, Nodes, ok
+from support import DECIDED, RESET, Nodes, ok
 
 LONG_KEY = "k" * (300 << 10)
 LARGE_VALUE = "v" * (7 << 20)
@@ -34,5 +34,5 @@ def test_an_oversized_message_does_not_halt_its_batch():
 
 
 def test_the_largest_key_and_value_are_sent():
-    nodes = Nodes(httpx.Response(204, headers={"Kvonce-Revision": "7"}))
+    nodes = Nodes(httpx.Response(204, headers={"Kvonce-Revision": "7"} | DECIDED))
     assert nodes.client().put(b"\xff" * (64 << 10), b"v" * (6 << 20)) == 7

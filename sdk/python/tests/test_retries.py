@@ -5,7 +5,7 @@ import ssl
 import httpx
 import kvonce
 import pytest
-from support import BUSY, REFUSED, RESET, URLS, Nodes, frozen, ok, problem
+from support import BUSY, DECIDED, REFUSED, RESET, URLS, Nodes, frozen, ok, problem
 
 AMBIGUOUS = {
     "reset": RESET,
@@ -25,13 +25,19 @@ UNRECORDED = [
 ]
 
 
+def salt_of(request):
+    """Return what identifies a write in both its request and its ticket."""
+    return request.url.params["salt"]
+
+
 @ambiguous
-def test_a_retry_is_identical_and_goes_to_another_node(kind, first):
+@pytest.mark.parametrize("key", [None, "mine"])
+def test_a_retry_is_identical_and_goes_to_another_node(kind, first, key):
     nodes = Nodes(first, ok(value=5))
-    assert nodes.client(kind).increment("n") == 5
+    assert nodes.client(kind).increment("n", idempotency_key=key) == 5
     one, two = nodes.requests
     assert one.url.raw_path == two.url.raw_path
-    assert one.headers["Idempotency-Key"] == two.headers["Idempotency-Key"]
+    assert one.headers.get("Idempotency-Key") == two.headers.get("Idempotency-Key") == key
     assert {one.url.port} < {one.url.port, two.url.port} < {1, 2, 3}
 
 
@@ -42,7 +48,7 @@ def test_a_later_rejection_leaves_the_outcome_unknown(clock, first, later):
     with pytest.raises(kvonce.OutcomeUnknownError) as caught:
         nodes.client(timeout=10).increment("n")
     assert caught.value.outcome == "unknown"
-    assert caught.value.idempotency_key == nodes.requests[0].headers["Idempotency-Key"]
+    assert salt_of(nodes.requests[0]) in caught.value.idempotency_key
 
 
 @pytest.mark.parametrize(
@@ -50,7 +56,7 @@ def test_a_later_rejection_leaves_the_outcome_unknown(clock, first, later):
 )
 def test_the_recorded_result_resolves_an_unknown_outcome(kind, status, code, outcome):
     with pytest.raises(kvonce.KvonceError) as caught:
-        Nodes(RESET, problem(status, code, outcome)).client(kind).increment("n")
+        Nodes(RESET, problem(status, code, outcome, DECIDED)).client(kind).increment("n")
     assert (caught.value.status, caught.value.code, caught.value.outcome) == (status, code, outcome)
 
 
@@ -89,8 +95,8 @@ def test_two_frozen_nodes_do_not_use_up_the_timeout(clock):
     client = nodes.client(kvonce.AsyncClient, timeout=10)
     assert clock.run(client.increment("n")) == 1
     clock.run(client.increment("n"))
-    assert nodes.requests[3].url == nodes.requests[2].url
-    assert nodes.requests[3].headers["Idempotency-Key"] != nodes.requests[2].headers["Idempotency-Key"]
+    assert nodes.requests[3].url.port == nodes.requests[2].url.port
+    assert salt_of(nodes.requests[3]) != salt_of(nodes.requests[2])
 
 
 def test_the_timeout_bounds_frozen_nodes(clock):
@@ -140,14 +146,14 @@ def test_a_cancelled_write_exposes_its_key():
     nodes = Nodes()
     with pytest.raises(TimeoutError) as caught:
         asyncio.run(cancel())
-    assert kvonce.idempotency_key_of(caught.value) == nodes.requests[0].headers["Idempotency-Key"]
+    assert f".{salt_of(nodes.requests[0])}." in kvonce.idempotency_key_of(caught.value)
 
 
 def test_an_interrupted_write_exposes_its_key():
     nodes = Nodes(KeyboardInterrupt())
     with pytest.raises(KeyboardInterrupt) as caught:
         nodes.client().increment("n")
-    assert kvonce.idempotency_key_of(caught.value) == nodes.requests[0].headers["Idempotency-Key"]
+    assert f".{salt_of(nodes.requests[0])}." in kvonce.idempotency_key_of(caught.value)
 
 
 def test_errors_can_be_pickled_and_hide_the_token(clock):

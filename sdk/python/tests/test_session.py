@@ -13,9 +13,8 @@ from kvonce import _lifetime
 from kvonce._store import lock_queue as _lock_queue
 from kvonce._store import registrar as _registrar
 from kvonce._store import registration as _registration
-from support import BUSY, REFUSED, RESET, URLS, Nodes, ok, problem
+from support import BUSY, DECIDED, REFUSED, RESET, URLS, Nodes, ok, problem
 
-DECIDED = {"Kvonce-Index": "9"}
 KEY = "job#00000000000000000007"
 CANCELLED = problem(409, "CANCELLED", "not_applied", DECIDED)
 DENIED = problem(403, "NOT_ALLOWED", "refused")

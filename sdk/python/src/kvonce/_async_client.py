@@ -63,7 +63,8 @@ class AsyncClient:
         transport: httpx.AsyncBaseTransport | None = None,
     ) -> None:
         urls = parse_endpoints(endpoints)
-        self._cluster = Cluster(urls, Credentials(urls, token, token_file), timeout)
+        certificate = str(cert_file), id(ssl_context), id(transport)
+        self._cluster = Cluster(urls, Credentials(urls, token, token_file, certificate), timeout)
         context = tls_context(urls, ssl_context, ca_file, cert_file, key_file)
         self._runner = AsyncRunner(context, transport)
         self._watch_state = functools.partial(WatchState, self._cluster)

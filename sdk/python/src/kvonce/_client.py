@@ -43,7 +43,8 @@ class Client:
     """A thread-safe client that retries every call across the nodes of a cluster.
 
     Durations are seconds or a timedelta. Keys and values are bytes, or text that is sent as UTF-8.
-    Every write has an idempotency key, so it is applied at most once however often it is retried.
+    A write is applied at most once, however often it is retried. Without an `idempotency_key`, it is
+    numbered under a registration that all of the process's clients share.
 
     Args:
         endpoints: The nodes' HTTP URLs, as a list or a comma-separated string.
@@ -72,7 +73,8 @@ class Client:
         transport: httpx.BaseTransport | None = None,
     ) -> None:
         urls = parse_endpoints(endpoints)
-        self._cluster = Cluster(urls, Credentials(urls, token, token_file), timeout)
+        certificate = str(cert_file), id(ssl_context), id(transport)
+        self._cluster = Cluster(urls, Credentials(urls, token, token_file, certificate), timeout)
         context = tls_context(urls, ssl_context, ca_file, cert_file, key_file)
         self._runner = Runner(context, transport)
         self._watch_state = functools.partial(WatchState, self._cluster)
@@ -101,7 +103,7 @@ class Client:
             self._runner.close(self._cluster.timeout)
 
     def session(self, *, ttl: Duration | None = None, name: str | None = None) -> Session:
-        """Return a session, for writes that leave no record, ephemeral keys and locks.
+        """Return a session, for ephemeral keys and locks.
 
         It registers on first use, and again after it has expired or in a forked child.
 

@@ -17,7 +17,8 @@ class KvonceError(Exception):
         outcome: Whether the call took effect.
         status: The HTTP status, or None if there was no response.
         action: What to do with the delivery of a message for which `once` failed.
-        idempotency_key: The key with which to repeat a write. A session's write has none, and must not be repeated.
+        idempotency_key: The text with which any process can repeat a write. If the call had no key, repeat
+            it within minutes to get its result. A session's write has none, and must not be repeated.
         retry_after: The number of seconds that the cluster suggests waiting, if any.
         key: The key at which a transaction failed, if the cluster reported it. The error's text omits
             it, because that can reach operators who may not read the key.

@@ -21,6 +21,11 @@ def now() -> Instant:
     return time.monotonic(), time.time()
 
 
+def since(instant: Instant) -> float:
+    """Return the seconds that have passed, on whichever clock has advanced more."""
+    return max(current - earlier for current, earlier in zip(now(), instant, strict=True))
+
+
 class Term:
     """Lasts for `duration` from the last successful request, and no longer than its parent.
 
@@ -54,7 +59,7 @@ class Term:
     def remaining(self) -> float:
         if self.inherited:
             return 0
-        own = self.duration - max(current - sent for current, sent in zip(now(), self._sent, strict=True))
+        own = self.duration - since(self._sent)
         inherited = self._parent.remaining() if self._parent else math.inf
         if self._parent and not inherited:
             self.end(self._parent._reason)

@@ -215,6 +215,14 @@ def check_refreshed(result: TxnResult) -> None:
         raise KvonceError("the key does not exist or has expired", "NOT_FOUND", "not_applied")
 
 
+def is_get(op: Op) -> bool:
+    return "get" in op._json
+
+
+def is_ephemeral(op: Op) -> bool:
+    return bool(op._json.get("put", {}).get("ephemeral"))
+
+
 def check_txn(
     compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]
 ) -> tuple[list[Compare], list[Op], list[Op]]:

@@ -53,11 +53,11 @@ class Request(Generic[T]):
     stamp: Callable[[], str] = str
     # Corrects the error that a node reported for one attempt.
     review: Callable[[KvonceError, httpx.Response], KvonceError] | None = None
-    registers: bool = False  # it waits in the cluster's queue, although its outcome is that of a read
+    commits: bool = False  # it waits in the cluster's queue, although its outcome is that of a read
 
     @property
     def is_write(self) -> bool:
-        return self.kind != "read" or self.registers
+        return self.kind != "read" or self.commits
 
 
 class Cluster:
@@ -67,6 +67,7 @@ class Cluster:
         self.urls = urls
         self.credentials = credentials
         self.timeout = to_seconds("timeout", timeout)
+        self.scope = (frozenset(urls), credentials.user)  # clients with equal scopes share a registration
         self.closed = False
         self.write_delay = Recent()  # how long the cluster took to respond to a write
         self.lease_limit_ms = Recent()  # the setting inbox_lease_max_ms, once a lease has exceeded it

@@ -4,6 +4,7 @@ import logging
 import os
 import pathlib
 import re
+from collections.abc import Hashable
 
 import httpx
 
@@ -16,7 +17,8 @@ _PRIVATE = re.compile(r"https:.*|http://(localhost|127(\.\d+){3}|\[::1\])(:\d+)?
 
 
 class Credentials:
-    def __init__(self, urls: list[str], token: object, token_file: Path | None) -> None:
+    def __init__(self, urls: list[str], token: object, token_file: Path | None, certificate: Hashable) -> None:
+        """`certificate` stands for the options that can supply a client certificate."""
         self._token = None if token is None else _parse("token", token)
         self._file: pathlib.Path | None = None
         self._failing = False
@@ -30,6 +32,9 @@ class Credentials:
             self._file = file if file.is_file() else None  # a pipe can be read only once
         if self._token and (exposed := [url for url in urls if not _PRIVATE.fullmatch(url)]):
             raise invalid(f"cannot send a token to a remote host without TLS: {', '.join(exposed)}; use https://")
+        uses_tls = any(url.lower().startswith("https:") for url in urls)
+        # Equal values mean the same user. A token takes precedence over a certificate.
+        self.user = self._file or self._token or (certificate if uses_tls else None)
 
     def headers(self, own: dict[str, str] | None = None) -> httpx.Headers:
         """Return the headers for a request, with its own. The repr of httpx.Headers hides the token."""

@@ -1,6 +1,6 @@
 """The flows of the key-value operations."""
 
-import uuid
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
@@ -12,7 +12,6 @@ from .._encoding import (
     Data,
     Duration,
     escape,
-    idempotency_header,
     read,
     to_bytes,
     to_flag,
@@ -21,8 +20,20 @@ from .._encoding import (
     to_milliseconds,
 )
 from .._entry import Entry, parse_entry
-from .._errors import KvonceError, Outcome, invalid
-from .._txn import Compare, Op, TxnResult, check_refreshed, encode_txn, expecting, parse_txn
+from .._errors import KvonceError, invalid
+from .._txn import (
+    Compare,
+    Op,
+    TxnResult,
+    check_refreshed,
+    check_txn,
+    encode_txn,
+    expecting,
+    is_ephemeral,
+    is_get,
+    parse_txn,
+)
+from .client_write import send_write
 from .cluster import Cluster, Request
 from .flow import Flow
 
@@ -111,7 +122,8 @@ class Write:
         return (yield from self._send("PUT", _path("kv", key) + query, _parse_revision, to_bytes("value", value)))
 
     def refresh(self, key: Data, ttl: Duration) -> Flow[None]:
-        check_refreshed((yield from self.txn([], [Op.refresh(key, ttl)], [])))
+        body = encode_txn([], [Op.refresh(key, ttl)], [])
+        check_refreshed((yield from self._send("POST", "/v1/txn", parse_txn, body, conditional=True)))
 
     def delete(self, key: Data) -> Flow[int]:
         return self._send("DELETE", _path("kv", key), _parse_revision)
@@ -127,25 +139,42 @@ class Write:
         return result.succeeded
 
     def txn(self, compare: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op]) -> Flow[TxnResult]:
-        return self._send("POST", "/v1/txn", parse_txn, encode_txn(compare, then, otherwise))
+        compare, then, otherwise = check_txn(compare, then, otherwise)
+        operations = then + otherwise
+        if any(map(is_ephemeral, operations)):  # it would belong to the shared registration
+            raise invalid("an ephemeral key needs a session")
+        body = encode_txn(compare, then, otherwise)
+        if self.idempotency_key is None and all(map(is_get, operations)):
+            return self._read_txn(body)
+        return self._send("POST", "/v1/txn", parse_txn, body, conditional=bool(compare))
 
-    def _send(self, method: str, target: str, parse: Callable[[httpx.Response], T], body: bytes = b"") -> Flow[T]:
+    def _read_txn(self, body: bytes) -> Flow[TxnResult]:
+        """Send a transaction that changes nothing, and that the cluster therefore need not remember."""
+        self.cluster.check_open()
+        timeout = self.cluster.timeout_or_default(self.timeout)
+        deadline = time.monotonic() + timeout
+        read_only = Request("read", "POST", "/v1/txn", parse_txn, body, commits=True)
+        try:
+            return (yield from self.cluster.call(read_only, timeout))
+        except KvonceError as error:
+            if error.code != "IDEMPOTENCY_KEY_REQUIRED":  # from a node of 0.11.0
+                raise
+        write = Request("write", "POST", "/v1/txn", parse_txn, body)
+        return (yield from send_write(self.cluster, write, None, deadline - time.monotonic(), conditional=True))
+
+    def _send(
+        self,
+        method: str,
+        target: str,
+        parse: Callable[[httpx.Response], T],
+        body: bytes = b"",
+        *,
+        conditional: bool = False,
+    ) -> Flow[T]:
         self.cluster.check_open(self.idempotency_key)
         timeout = self.cluster.timeout_or_default(self.timeout)
-        key = str(uuid.uuid4()) if self.idempotency_key is None else self.idempotency_key
-        headers = {"Idempotency-Key": idempotency_header(key)}
-        # An earlier call may have used the caller's key, so this call can speak only for itself.
-        unsent: Outcome = "not_applied" if self.idempotency_key is None else "refused"
-        request = Request("write", method, target, parse, body, headers, unsent_outcome=unsent)
-        try:
-            return (yield from self.cluster.call(request, timeout))
-        except KvonceError as error:
-            error.idempotency_key = key
-            raise
-        except BaseException as interruption:  # such as CancelledError, which must keep its type
-            vars(interruption).update(idempotency_key=key, outcome="unknown")
-            interruption.add_note(f"The kvonce write with idempotency key {key} may have been applied.")
-            raise
+        write = Request("write", method, target, parse, body)
+        return send_write(self.cluster, write, self.idempotency_key, timeout, conditional=conditional)
 
 
 def _read(

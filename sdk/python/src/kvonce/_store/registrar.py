@@ -1,7 +1,6 @@
 """Registers a session when it first writes, and again after its registration has ended."""
 
 import os
-import secrets
 import time
 import weakref
 from collections.abc import Callable, Iterable
@@ -13,9 +12,10 @@ from .._errors import KvonceError, UnavailableError
 from .._latch import Wait
 from .._lifetime import now
 from .background import Background, SingleJob
-from .cluster import Cluster, Request
+from .cluster import Cluster
 from .flow import Flow, Sleep
-from .registration import Registration, Write, is_over
+from .identity import is_over, random_hex, register_request
+from .registration import Registration, Write
 
 T = TypeVar("T")
 
@@ -78,22 +78,19 @@ class Registrar:
     def _register(self, deadline: float) -> Flow[None]:
         if self.current and self.current.term.remaining():  # another job has just finished
             return
-        headers, sent = {"Kvonce-Secret": secrets.token_hex(16)}, now()
+        sent = now()
 
         def stamp() -> str:
             self._check_open()
             return ""
 
-        def parse(response: httpx.Response) -> Registration:
-            return Registration(self, headers, response, sent)
-
-        target = f"/v1/clients/register?{self._query}"
-        request = Request("read", "POST", target, parse, None, headers, stamp=stamp, registers=True)
+        request = register_request(self._query, random_hex(), stamp)
         try:
-            registration = yield from self.cluster.call(request, max(deadline - time.monotonic(), 0.001))
+            registered = yield from self.cluster.call(request, max(deadline - time.monotonic(), 0.001))
         except KvonceError as error:
             error.outcome = "not_applied"
             raise
+        registration = Registration(self, registered, sent)
         yield from registration.restart_if_late(max(deadline - time.monotonic(), 0.001))
         self.current = registration
 

@@ -1,30 +1,24 @@
-"""One registration in the cluster's client registry, and the sequenced writes made under it."""
+"""A session's registration in the cluster's client registry, and the writes made under it."""
 
 import copy
 import logging
-import secrets
 import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
 import httpx
 
-from .._encoding import escape, read
-from .._errors import (
-    AuthError,
-    KvonceError,
-    OutcomeUnknownError,
-    ResultUnavailableError,
-    UnavailableError,
-    find_attribute,
-)
+from .._errors import AuthError, KvonceError, OutcomeUnknownError, UnavailableError, find_attribute
 from .._latch import Latch
 from .._lifetime import FORKED, Instant, Term, now
 from .background import Background, SingleJob
 from .cluster import Cluster, Request
 from .flow import Flow
+from .identity import Position, Registered, is_over, random_hex, typed
+from .sequences import Sequences
 
 T = TypeVar("T")
 
@@ -44,12 +38,6 @@ def margin(ttl: float) -> float:
     return ttl / 10
 
 
-def is_over(error: KvonceError) -> bool:
-    """Report whether the cluster no longer has the registration."""
-    gone = error.status == 410 and error.code in ("CLIENT_EXPIRED", "UNKNOWN_CLIENT", "WRONG_CLUSTER")
-    return gone or error.code == "WRONG_SECRET"
-
-
 class Owner(Protocol):
     """What successive registrations share. `lost` builds the error that reports a loss."""
 
@@ -65,22 +53,16 @@ class Registration:
     locks, and closes it after it has been idle for a while.
     """
 
-    def __init__(self, owner: Owner, headers: dict[str, str], response: httpx.Response, sent: Instant) -> None:
-        fields = response.json()
-        cluster_id, client_id = (escape(read(fields, name, str).encode()) for name in ("cluster_id", "client_id"))
-        self.owner, self.headers = owner, headers
-        self.query = f"cluster_id={cluster_id}&client_id={client_id}"
-        self.ttl = read(fields, "ttl_ms", int) / 1000
+    def __init__(self, owner: Owner, registered: Registered, sent: Instant) -> None:
+        self.owner, self.identity, self.ttl = owner, registered.identity, registered.ttl
         self.retry_delay = min(1, self.ttl / 10)
         self.term = Term(sent, self.ttl - margin(self.ttl), _LAPSE, owner.lost)
         self.writes: set[object] = set()
         self.holders: set[object] = set()
         self._mutex = threading.RLock()  # reentrant, because a signal handler may close the session
-        self._window = read(fields, "window", int)
-        self._next = 1
+        self._sequences = Sequences(registered.window)
         self._waiting: OrderedDict[object, Latch] = OrderedDict()  # for space in the window
         self._admitted: set[object] = set()  # they have space, but no number yet
-        self._outstanding: dict[int, None] = {}  # in ascending order
         self._abandoned: dict[int, Write[Any]] = {}
         self._more_abandoned = Latch()
         self._used_at = time.monotonic()
@@ -125,14 +107,11 @@ class Registration:
     def assign(self, write: object) -> int:
         with self._mutex:
             self._admitted.discard(write)
-            sequence = self._next
-            self._next += 1
-            self._outstanding[sequence] = None
-            return sequence
+            return self._sequences.assign()
 
     def first_outstanding(self) -> int:
         with self._mutex:
-            return next(iter(self._outstanding), self._next)
+            return self._sequences.first_outstanding()
 
     def abandon(self, sequence: int, write: "Write[Any]") -> None:
         """Keep a write outstanding until it is cancelled, or its response is known."""
@@ -142,9 +121,8 @@ class Registration:
             self._resolver.ensure(self._resolve_abandoned)
 
     def settle(self, write: object, sequence: int) -> None:
-        """Let the next request acknowledge a write, which also stops it from ever running."""
         with self._mutex:
-            self._outstanding.pop(sequence, None)
+            self._sequences.settle(sequence)
             self._waiting.pop(write, None)
             self._admitted.discard(write)
         self._admit()
@@ -186,7 +164,7 @@ class Registration:
 
     def _admit(self) -> None:
         with self._mutex:
-            while self._waiting and self._next + len(self._admitted) - self.first_outstanding() < self._window:
+            while self._waiting and len(self._admitted) < self._sequences.space():
                 write, admitted = self._waiting.popitem(last=False)
                 self._admitted.add(write)
                 admitted.release()
@@ -196,9 +174,7 @@ class Registration:
             self.check_process()
             return f"{before_attempt()}&first_outstanding={self.first_outstanding()}"
 
-        target = f"/v1/clients/{name}?{self.query}"
-        request = Request("read", "POST", target, httpx.Response.json, None, self.headers, protected=True, stamp=stamp)
-        return self.owner.cluster.call(request, timeout)
+        return self.owner.cluster.call(self.identity.own_request(name, stamp, protected=True), timeout)
 
     def _renew(self) -> Flow[None]:
         sent = now()
@@ -249,7 +225,7 @@ class Write(Generic[T]):
         self.denied = False  # whether the credentials were rejected for its last cancellation
         self._body, self._parse = body, parse
         self._sequence = 0
-        self._salt = secrets.token_hex(16)
+        self._salt = random_hex()
         self._final: tuple[T] | KvonceError | None = None
 
     def __reduce__(self) -> tuple[type[None], tuple[()]]:
@@ -265,7 +241,7 @@ class Write(Generic[T]):
             self.registration.note(error)
             if error.outcome == "refused":  # it reached no server, or only a restored cluster
                 error.outcome = "not_applied"
-            failure = _typed(error)
+            failure = typed(error)
             if error.outcome != "unknown":
                 self._settle(copy.copy(failure))
             self._abandon(failure)
@@ -291,7 +267,7 @@ class Write(Generic[T]):
     def _submit(self, deadline: float, protected: bool) -> Flow[T]:
         """Send the write, and cancel it if it is refused: a proxy may have sent an earlier copy."""
         try:
-            return (yield from self._call("", deadline - time.monotonic(), protected))
+            return (yield from self._call(deadline - time.monotonic(), protected, cancels=False))
         except KvonceError as error:
             # The cluster was restored, and the new cluster's log does not contain this write.
             restored = error.code == "WRONG_CLUSTER" and error.status == 410
@@ -302,7 +278,7 @@ class Write(Generic[T]):
         if refusal.status in (400, 413, 501):
             self._body = _STAND_IN
         try:
-            return (yield from self._call("&cancel", deadline - time.monotonic(), protected))
+            return (yield from self._call(deadline - time.monotonic(), protected, cancels=True))
         except KvonceError as error:
             self.registration.note(error)
             self.denied = error.status in _DENIED
@@ -317,12 +293,12 @@ class Write(Generic[T]):
 
     def _cancel(self, timeout: float, protected: bool) -> Flow[tuple[T] | KvonceError]:
         try:
-            return ((yield from self._call("&cancel", timeout, protected)),)
+            return ((yield from self._call(timeout, protected, cancels=True)),)
         except KvonceError as error:
             self.registration.note(error)
             self.denied = error.status in _DENIED
             if error.outcome in ("applied", "not_applied"):
-                return _typed(error)
+                return typed(error)
             message = f"the write may have been applied, and cancelling it failed: {error.message}"
             unknown = OutcomeUnknownError(message, error.code, status=error.status)
             if self._final or is_over(error) or error.status in (400, 409, 413, 422):  # a retry would fail alike
@@ -330,22 +306,16 @@ class Write(Generic[T]):
             vars(unknown)[_WRITE] = self
             raise unknown from error.__cause__
 
-    def _call(self, flag: str, timeout: float, protected: bool) -> Flow[T]:
-        target, headers = f"/v1/txn?{self.registration.query}&salt={self._salt}{flag}", self.registration.headers
-        request = Request("write", "POST", target, self._read, self._body, headers, protected, "refused")
-        request.stamp, request.review = self._stamp, _review
+    def _call(self, timeout: float, protected: bool, *, cancels: bool) -> Flow[T]:
+        parse = partial(self._parse, self.registration)
+        write = Request("write", "POST", "/v1/txn", parse, self._body, protected=protected, unsent_outcome="refused")
+        request = self.registration.identity.write_request(write, self._salt, partial(self._position, cancels))
         return self.registration.owner.cluster.call(request, max(timeout, 0.001))
 
-    def _stamp(self) -> str:
+    def _position(self, cancels: bool) -> Position:
         self.registration.check_process()
         self._sequence = self._sequence or self.registration.assign(self)
-        first = min(self.registration.first_outstanding(), self._sequence)
-        return f"&sequence={self._sequence}&first_outstanding={first}"
-
-    def _read(self, response: httpx.Response) -> T:
-        if "Kvonce-Index" not in response.headers:
-            raise ValueError("the response is not from the log")
-        return self._parse(self.registration, response)
+        return Position(self._sequence, self.registration.first_outstanding(), cancels)
 
     def _abandon(self, error: BaseException) -> None:
         """Leave the write to the background, and to a caller that resolves the error."""
@@ -358,21 +328,6 @@ class Write(Generic[T]):
         self._final = self._final or final
         self.registration.settle(self, self._sequence)
         return self._final
-
-
-def _review(problem: KvonceError, response: httpx.Response) -> KvonceError:
-    """Keep an outcome that the log has decided. Any other rejection holds only for its attempt."""
-    if problem.code == "WRONG_CLUSTER":  # a restored cluster runs nothing for the old one's clients
-        return UnavailableError(problem.message, problem.code, "refused", status=problem.status)
-    if problem.outcome != "unknown" and "Kvonce-Index" not in response.headers:
-        problem.outcome = "refused"
-    return problem
-
-
-def _typed(error: KvonceError) -> KvonceError:
-    if error.outcome == "applied":
-        return ResultUnavailableError(error.message, error.code, "applied", status=error.status)
-    return error
 
 
 def write_of(error: BaseException) -> Write[Any] | None:

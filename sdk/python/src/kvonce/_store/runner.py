@@ -17,7 +17,7 @@ import httpx
 from .._latch import Wait
 from .flow import MAX_AWAITED, MAX_SPAWNED, Admit, Collect, Failure, Flow, Progress, Send, Sleep, Spawn, Step, slow
 from .pool import NETWORK_ERRORS, Exchange, Pool, transport_options
-from .workers import Workers
+from .workers import start_in_thread
 
 T = TypeVar("T")
 
@@ -27,7 +27,6 @@ class Runner:
         self._context = context
         self._transport = transport
         self._pool: Pool[httpx.BaseTransport, threading.Semaphore] = Pool(os.getpid(), threading.Semaphore)
-        self._workers = Workers()
         self._closed = False
         self._spawn_slots = {False: threading.Semaphore(MAX_SPAWNED), True: threading.Semaphore(MAX_AWAITED)}
         self._awaited_name = f"kvonce-completion-{id(self):x}"
@@ -118,7 +117,7 @@ class Runner:
                 attempt.set_exception(error)
 
         try:
-            self._workers.start(partial(copy_context().run, send))  # the context carries the caller's trace
+            start_in_thread(partial(copy_context().run, send))  # the context carries the caller's trace
         except RuntimeError:  # the interpreter is exiting, or has no more threads
             return self._send(replace(step, timeout=patience))
         try:
@@ -129,7 +128,6 @@ class Runner:
 
     def _admit(self, step: Admit) -> Callable[[], None] | None:
         if self._pool.owner != os.getpid():  # a forked child must not share its parent's connections
-            self._workers = Workers()
             self._pool = Pool(os.getpid(), threading.Semaphore)
         slots = self._pool.slots[step.protected]
         return slots.release if slots.acquire(timeout=min(step.timeout, threading.TIMEOUT_MAX)) else None

@@ -14,7 +14,7 @@ from .session_flows import SessionFlows
 
 
 class _Writer:
-    """The writes of `Client`, deduplicated by sequence number. A lock fences them."""
+    """The writes of `Client`, under a session's registration. A lock fences them."""
 
     def __init__(self, runner: Runner, flows: SessionFlows, fence: Place | None = None) -> None:
         self._runner, self._flows, self._fence = runner, flows, fence
@@ -95,7 +95,7 @@ class Lock(_Writer, Lifetime):
 
 
 class Session(_Writer):
-    """A thread-safe registration whose writes leave no record. Get one from `Client.session`."""
+    """A thread-safe registration that can hold ephemeral keys and locks. Get one from `Client.session`."""
 
     def __enter__(self) -> Self:
         return self

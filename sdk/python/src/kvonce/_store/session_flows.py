@@ -9,7 +9,7 @@ import httpx
 from .._encoding import Data, Duration, escape, to_bytes, to_key, to_milliseconds, to_seconds
 from .._errors import KvonceError, invalid
 from .._lifetime import Lifetime
-from .._txn import Compare, Op, TxnResult, check_txn, encode_txn, parse_txn
+from .._txn import Compare, Op, TxnResult, check_txn, encode_txn, is_ephemeral, parse_txn
 from .background import Background
 from .cluster import Cluster
 from .default_name import default_name
@@ -53,7 +53,7 @@ class SessionFlows:
 
         def parse(registration: Registration, response: httpx.Response) -> TxnResult:
             result, lifetime = parse_txn(response), None
-            if any(op._json.get("put", {}).get("ephemeral") for op in (then if result else otherwise)):
+            if any(map(is_ephemeral, then if result else otherwise)):
                 registration.holders.add("ephemeral keys")
                 lifetime = Lifetime(registration.term)
             return replace(result, results=result.results[len(fence) :], lifetime=lifetime)

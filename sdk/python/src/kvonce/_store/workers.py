@@ -4,28 +4,27 @@ A new thread for each write would add half to its CPU time. ThreadPoolExecutor d
 its threads delay the exit of the process, and it accepts no work from an exit handler.
 """
 
+import os
 import sys
 import threading
 from collections.abc import Callable
 
 _IDLE = 1.0  # a thread exits after this long without work, so nothing has to stop it
 
+# All clients of a process share the threads. A forked child has none of its parent's.
+_idle_by_process: "dict[int, list[_Worker]]" = {}
 
-class Workers:
-    """Runs each function at once. It works only in the process that created it."""
 
-    def __init__(self) -> None:
-        self._idle: list[_Worker] = []
-
-    def start(self, work: Callable[[], None]) -> None:
-        """Raise RuntimeError if no thread can start."""
-        if sys.is_finalizing():  # no other thread runs, and Python 3.11 would wait for one forever
-            raise RuntimeError("the interpreter is exiting")
-        try:
-            worker = self._idle.pop()
-        except IndexError:
-            worker = _Worker(self._idle)
-        worker.assign(work)
+def start_in_thread(work: Callable[[], None]) -> None:
+    """Run a function at once. Raise RuntimeError if no thread can start."""
+    if sys.is_finalizing():  # no other thread runs, and Python 3.11 would wait for one forever
+        raise RuntimeError("the interpreter is exiting")
+    idle = _idle_by_process.setdefault(os.getpid(), [])
+    try:
+        worker = idle.pop()
+    except IndexError:
+        worker = _Worker(idle)
+    worker.assign(work)
 
 
 class _Worker:

@@ -1,0 +1,158 @@
+"""The registration that a process's clients share for their writes without an idempotency key.
+
+Nothing runs in the background. A registration is never renewed or closed: once it is idle, full or
+gone, the next write takes a new one, and the old one expires.
+"""
+
+import math
+import os
+import threading
+from collections.abc import Callable, Hashable
+
+from .._encoding import escape
+from .._errors import KvonceError
+from .._lifetime import Instant, now, since
+from .cluster import Cluster
+from .default_name import default_name
+from .flow import Flow
+from .identity import Identity, Registered, random_hex, register_request
+from .sequences import Sequences
+
+# An unresolved write is never acknowledged, so the cluster keeps all later responses too. This
+# bounds both those responses and the rate of new registrations.
+_WRITES_AFTER_UNRESOLVED = 64
+# The cluster keeps a process's last response until the registration expires. Larger ones are worth
+# a request of their own, because short processes would otherwise fill the quota for responses.
+_LARGE_RESPONSE_BYTES = 4096
+_REJECTION_PAUSE = 1.0  # without it, a full registry would cost each write a second commit
+
+
+class _AlreadyRegisteredError(Exception):
+    """Another call has registered while this one was queued."""
+
+
+class SharedRegistration:
+    """One entry in the client registry. It has no `identity` until `register` has succeeded."""
+
+    def __init__(self) -> None:
+        self.identity: Identity | None = None
+        self.rejection = ""  # why the cluster or a gateway would not register it
+        self._secret = random_hex()
+        self._mutex = threading.RLock()  # reentrant, because a signal handler may write
+        self._sequences = Sequences(window=1)
+        self._last_sequence = math.inf
+        self._large_responses: set[int] = set()
+        self._used_at = now()
+        self._idle_limit = math.inf
+
+    def is_usable(self) -> bool:
+        with self._mutex:
+            has_number = self._sequences.space() > 0 and self._sequences.next <= self._last_sequence
+            return has_number and since(self._used_at) < self._idle_limit
+
+    def register(self, cluster: Cluster, timeout: float, check: Callable[[], None]) -> Flow[None]:
+        """Set `identity` or `rejection`, or raise. `check` runs before each attempt.
+
+        Concurrent calls send the same secret, so they get one registration and none waits for another.
+        """
+
+        def stamp() -> str:
+            check()
+            if self.identity:
+                raise _AlreadyRegisteredError
+            return ""
+
+        request = register_request(f"name={escape(default_name())}", self._secret, stamp)
+        try:
+            self._accept((yield from cluster.call(request, timeout)))
+        except _AlreadyRegisteredError:
+            return
+        except KvonceError as error:
+            check()
+            self._handle_failure(error)
+
+    def assign(self) -> int | None:
+        """Return the next sequence number, or None if the registration is no longer usable."""
+        with self._mutex:
+            return self._sequences.assign() if self.is_usable() else None
+
+    def first_outstanding(self) -> int:
+        with self._mutex:
+            return self._sequences.first_outstanding()
+
+    def settle(self, sequence: int) -> None:
+        """Let a later request acknowledge a write that was not applied."""
+        with self._mutex:
+            self._sequences.settle(sequence)
+
+    def settle_success(self, sequence: int, sent: Instant, response_bytes: int) -> bool:
+        """Report whether an acknowledgment would now free a large response."""
+        with self._mutex:
+            self._sequences.settle(sequence)
+            self._used_at = max(self._used_at, sent)
+            if response_bytes > _LARGE_RESPONSE_BYTES:
+                self._large_responses.add(sequence)
+            first_outstanding = self._sequences.first_outstanding()
+            freed = {large for large in self._large_responses if large < first_outstanding}
+            self._large_responses -= freed
+            return bool(freed)
+
+    def note_unresolved(self) -> None:
+        with self._mutex:
+            self._last_sequence = min(self._last_sequence, self._sequences.next - 1 + _WRITES_AFTER_UNRESOLVED)
+
+    def retire(self) -> None:
+        with self._mutex:
+            self._last_sequence = 0
+
+    def _accept(self, registered: Registered) -> None:
+        with self._mutex:
+            if self.identity:
+                return
+            self._sequences = Sequences(registered.window)
+            self._used_at, self._idle_limit = now(), registered.ttl / 2
+            self.identity = registered.identity
+
+    def _handle_failure(self, error: KvonceError) -> None:
+        with self._mutex:
+            if self.identity:  # the cluster rejects the secret once another call has written with it
+                return
+            if not _is_rejection(error):
+                error.outcome = "not_applied"
+                raise error
+            self.rejection = error.message
+            self._used_at, self._idle_limit = now(), _REJECTION_PAUSE
+
+
+def _is_rejection(error: KvonceError) -> bool:
+    """Report whether a write with an idempotency key may succeed although registering has failed."""
+    status = error.status or 0
+    is_final = status == 507 or (300 <= status < 500 and status not in (408, 429))
+    return is_final and error.code != "UNAUTHENTICATED"
+
+
+class _Table:
+    """The current registrations of one process, by the scope of their clients."""
+
+    def __init__(self) -> None:
+        self._mutex = threading.RLock()
+        self._registrations: dict[Hashable, SharedRegistration] = {}
+
+    def current(self, scope: Hashable) -> SharedRegistration:
+        with self._mutex:
+            registration = self._registrations.get(scope)
+            if registration and registration.is_usable():
+                return registration
+            self._registrations = {key: kept for key, kept in self._registrations.items() if kept.is_usable()}
+            registration = self._registrations[scope] = SharedRegistration()
+            return registration
+
+
+# A forked child gets a table of its own, because the parent's may have been locked during the fork.
+_tables: dict[int, _Table] = {}
+
+
+def current_registration(scope: Hashable) -> SharedRegistration:
+    pid = os.getpid()
+    table = _tables.get(pid) or _tables.setdefault(pid, _Table())
+    return table.current(scope)

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"net/http"
+	"slices"
 	"strconv"
 
 	"github.com/kvonce/kvonce/internal/wire/idempotencykey"
@@ -157,7 +158,8 @@ func (a *api) write(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvonce
 
 // send submits a transaction. If the request has an Idempotency-Key, the transaction goes through
 // the inbox. Without that header or a sequence number, a retry cannot be distinguished from a new
-// request, so the write is proposed at most once and POST requests are rejected.
+// request, so the write is proposed at most once. POST requests are then rejected, unless they only
+// read.
 func (a *api) send(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvoncev1.Response, *problem.Details) {
 	c := &kvoncev1.Command{Kind: &kvoncev1.Command_Txn{Txn: t}}
 	if r.namesClient() {
@@ -171,7 +173,7 @@ func (a *api) send(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvoncev
 		return r.reserveForWrite(a.node.Process(r.Context(), r.keyedRequest(key, t))), nil
 	case r.Header.Get("X-Idempotency-Key") != "": // The caller expects retries to be safe.
 		return nil, reject(keyRequired, "X-Idempotency-Key does not deduplicate a write; rename the header to Idempotency-Key")
-	case r.Method == http.MethodPost:
+	case r.Method == http.MethodPost && !onlyReads(t):
 		return nil, reject(keyRequired, "%s requires an Idempotency-Key header so that retries are safe", r.operation.path)
 	}
 	out := r.reserveForWrite(a.node.Call(r.Context(), &kvoncev1.Request{Kind: &kvoncev1.Request_Unregistered{Unregistered: c}}))
@@ -179,4 +181,10 @@ func (a *api) send(w http.ResponseWriter, r *request, t *kvoncev1.Txn) (*kvoncev
 		out.Outcome = kvoncev1.Outcome_NOT_APPLIED // without an Idempotency-Key, this attempt is the only one
 	}
 	return out, nil
+}
+
+// onlyReads reports whether a transaction can change nothing, which makes it safe to repeat.
+func onlyReads(t *kvoncev1.Txn) bool {
+	isNotGet := func(op *kvoncev1.Op) bool { return op.GetGet() == nil }
+	return !slices.ContainsFunc(t.GetThenOps(), isNotGet) && !slices.ContainsFunc(t.GetElseOps(), isNotGet)
 }

@@ -146,11 +146,11 @@ func (m *machine) applyWhenStored(logs []*raft.Log, responses []any) error {
 		return err
 	}
 	m.followers.AnnounceCommit()
-	prefetchTime := m.callBeforeApply(logs)
+	preparationTime := m.callBeforeApply(logs)
 	if m.archiver != nil {
-		prefetchTime += m.archiver.prepare(logs)
+		preparationTime += m.archiver.prepare(logs)
 	}
-	return m.applyAndPublish(logs, responses, prefetchTime)
+	return m.applyAndPublish(logs, responses, preparationTime)
 }
 
 // callBeforeApply returns the time that the calls took, so that a simulated slow leader limits its
@@ -170,7 +170,7 @@ func (m *machine) callBeforeApply(logs []*raft.Log) time.Duration {
 
 // applyAndPublish applies the entries and publishes the resulting view. If the archive fails, an
 // entry may be partly applied, so the state is never published again.
-func (m *machine) applyAndPublish(logs []*raft.Log, responses []any, prefetchTime time.Duration) error {
+func (m *machine) applyAndPublish(logs []*raft.Log, responses []any, preparationTime time.Duration) error {
 	m.stateMu.Lock()
 	defer m.stateMu.Unlock()
 	if m.failed.Load() {
@@ -178,7 +178,7 @@ func (m *machine) applyAndPublish(logs []*raft.Log, responses []any, prefetchTim
 	}
 	defer m.recordApplyTime(time.Now())
 	err := inbox.CatchArchiveError(func() error {
-		m.applyEntries(logs, responses, prefetchTime)
+		m.applyEntries(logs, responses, preparationTime)
 		return nil
 	})
 	if err != nil {
@@ -196,13 +196,13 @@ func (m *machine) recordApplyTime(began time.Time) {
 }
 
 // applyEntries applies each command entry, and stores its response at the entry's position. The
-// entries share the prefetch time in proportion to their sizes.
-func (m *machine) applyEntries(logs []*raft.Log, responses []any, prefetchTime time.Duration) {
+// entries share the preparation time in proportion to their sizes.
+func (m *machine) applyEntries(logs []*raft.Log, responses []any, preparationTime time.Duration) {
 	totalBytes := 1 // never 0, because it is a divisor
 	for _, entry := range logs {
 		totalBytes += len(entry.Data)
 	}
-	prefetchPerByte := prefetchTime / time.Duration(totalBytes)
+	preparationPerByte := preparationTime / time.Duration(totalBytes)
 	awaitedFrom := firstAwaited(logs)
 	for i, entry := range logs {
 		if entry.Type != raft.LogCommand {
@@ -210,7 +210,7 @@ func (m *machine) applyEntries(logs []*raft.Log, responses []any, prefetchTime t
 		}
 		began := time.Now()
 		response := m.applyEntry(entry)
-		response.took = time.Since(began) + prefetchPerByte*time.Duration(len(entry.Data))
+		response.took = time.Since(began) + preparationPerByte*time.Duration(len(entry.Data))
 		if i < awaitedFrom {
 			response = applied{err: errResponseDropped}
 		}

@@ -2,9 +2,9 @@ package engine
 
 import "time"
 
-// Each rejected write is retried by itself. With a backlog in every client, those retries can keep
-// the nodes too busy to elect a leader. So once an outage outlasts a failover, such a client sends one
-// write at a time, and the rest as soon as a node serves it.
+// The engine retries each rejected write separately. With a backlog in every client, those retries
+// can keep the nodes too busy to elect a leader. So once an outage outlasts a failover, such a client
+// sends one write at a time, and the rest as soon as a node serves it.
 
 // maxUnpacedCalls is the number of unfinished calls up to which a client has no backlog.
 const maxUnpacedCalls = 16

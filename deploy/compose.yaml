@@ -16,7 +16,7 @@ x-cluster: &cluster
   KVNODE_INITIAL_CLUSTER: n1=n1:4201,n2=n2:4201,n3=n3:4201
   # Quotas for 2 GiB of memory and 10 GiB of disk per node, without backups.
   # They apply to a new cluster. To grow, see docs/operations/capacity.md.
-  KVNODE_SETTING: key_space_bytes=402653184,total_answer_bytes=67108864,max_clients=50000,max_tombstones=100000,inbox_memory_bytes=268435456,inbox_entities=250000,inbox_records=12000000,inbox_bytes=4294967296,inbox_consumer_bytes=1099511627776,http_key_records=4000000,http_key_bytes=1610612736
+  KVNODE_SETTING: key_space_bytes=402653184,total_answer_bytes=67108864,max_clients=50000,max_tombstones=100000,inbox_memory_bytes=234881024,inbox_entities=250000,inbox_records=12000000,inbox_bytes=4294967296,inbox_consumer_bytes=1099511627776,http_key_records=4000000,http_key_bytes=1610612736
   KVCLIENT_ENDPOINTS: n1:4101,n2:4101,n3:4101
 
 services:

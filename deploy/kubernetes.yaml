@@ -95,7 +95,7 @@ spec:
             - --setting=total_answer_bytes=67108864 # 64 MiB
             - --setting=max_clients=50000
             - --setting=max_tombstones=100000
-            - --setting=inbox_memory_bytes=268435456 # 256 MiB
+            - --setting=inbox_memory_bytes=234881024 # 224 MiB
             - --setting=inbox_entities=250000
             - --setting=inbox_records=12000000
             - --setting=inbox_bytes=4294967296 # 4 GiB

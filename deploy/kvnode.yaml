@@ -34,9 +34,9 @@ initial-auth: true
 setting:
   key_space_bytes: 402653184 # 384 MiB
   total_answer_bytes: 67108864 # 64 MiB
-  max_clients: 50000
+  max_clients: 50000 # a process that writes through an SDK holds one for 5 more minutes
   max_tombstones: 100000
-  inbox_memory_bytes: 268435456 # 256 MiB
+  inbox_memory_bytes: 234881024 # 224 MiB
   inbox_entities: 250000
   inbox_records: 12000000
   inbox_bytes: 4294967296 # 4 GiB

@@ -95,6 +95,7 @@ func (s *survey) traffic(f *workloadFlags) traffic {
 		w.HTTPRetention = fromMs(s.Settings[fsm.HTTPRetention])
 	}
 	resident := s.used[fsm.KeySpaceBytes] + s.used[fsm.InboxMemoryBytes] + s.used[fsm.TotalAnswerBytes]
+	resident += capacity.ClientBytes * s.used[fsm.MaxClients]
 	w.ResidentBytes = max(w.ResidentBytes, uint64(resident))
 	if t.measured {
 		s.measure(&t, f)
@@ -259,6 +260,7 @@ func (a *app) printFit(f *clusterFit) error {
 		}
 	}
 	a.printQuotas(f)
+	a.printClients(f)
 	a.printRaises(f)
 	for _, note := range f.notes() {
 		a.printf("\n%s\n", note)
@@ -281,6 +283,12 @@ func (a *app) printQuotas(f *clusterFit) {
 	default:
 		a.printf("quotas  %s fills first, at %s\n", first, allowed)
 	}
+}
+
+func (a *app) printClients(f *clusterFit) {
+	a.printf("clients %s of %s are registered; max_clients allows %s short SDK processes/s\n",
+		capacity.Count(f.used[fsm.MaxClients]), capacity.Count(float64(f.Settings[fsm.MaxClients])),
+		capacity.Significant(capacity.RoundDown(f.ProcessRate()), 2))
 }
 
 func (a *app) printRaises(f *clusterFit) {
@@ -317,5 +325,5 @@ func (f *clusterFit) fields() fields {
 		"first_quota": fields{"name": f.firstQuota(), "messages_per_second": allowed.PerSecond,
 			"http_keys_per_second": allowed.HTTPPerSecond},
 		"settings": byName(f.raises), "fits": f.hardware.Rate > 0, "applied": f.applied, "notes": f.notes(),
-		"exceeded": f.excesses()}
+		"exceeded": f.excesses(), "processes_per_second": capacity.RoundDown(f.ProcessRate())}
 }

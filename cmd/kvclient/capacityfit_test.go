@@ -11,6 +11,7 @@ import (
 	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli"
 	"github.com/kvonce/kvonce/internal/server/capacity"
+	"github.com/kvonce/kvonce/internal/testkit/doctest"
 	"github.com/kvonce/kvonce/transport/kvoncev1"
 )
 
@@ -27,8 +28,8 @@ func shippedSurvey(nodes ...*kvoncev1.StatusResponse) *survey {
 	s := newSurvey(nodes)
 	s.Settings = fsm.DefaultSettings()
 	for setting, value := range map[fsm.Setting]uint64{fsm.KeySpaceBytes: 384 << 20, fsm.TotalAnswerBytes: 64 << 20,
-		fsm.InboxMemoryBytes: 256 << 20, fsm.InboxEntities: 250_000, fsm.InboxRecords: 12e6, fsm.InboxBytes: 4 << 30,
-		fsm.HTTPKeyRecords: 4e6, fsm.HTTPKeyBytes: 1536 << 20} {
+		fsm.InboxMemoryBytes: 224 << 20, fsm.InboxEntities: 250_000, fsm.InboxRecords: 12e6, fsm.InboxBytes: 4 << 30,
+		fsm.HTTPKeyRecords: 4e6, fsm.HTTPKeyBytes: 1536 << 20, fsm.MaxClients: 50_000, fsm.MaxTombstones: 100_000} {
 		s.Settings[setting] = value
 	}
 	return s
@@ -69,6 +70,20 @@ func TestSmallestMemberLimitsTheRate(t *testing.T) {
 	fit = mustFit(t, shippedSurvey(sizedNode("n1", 8e9, 1e9)))
 	require.Empty(t, fit.raises)
 	require.Contains(t, fit.notes()[0], "No rate fits the disk of n1")
+}
+
+func TestRegistrationsOfShortProcessesAreAccountedFor(t *testing.T) {
+	s := shippedSurvey(sizedNode("n1", 8e9, 100e9))
+	shipped := mustFit(t, s)
+	require.EqualValues(t, 160, shipped.fields()["processes_per_second"])
+	require.Contains(t, doctest.Read(t, "docs/operations/capacity.md"), "160 such processes per second")
+	shippedResident := shipped.Need(s.Members[0], shipped.workload()).Resident
+
+	s.Settings[fsm.MaxClients] += 1_000_000
+	s.Settings[fsm.MaxTombstones] += 1_000_000
+	raised := mustFit(t, s)
+	require.EqualValues(t, 3500, raised.fields()["processes_per_second"])
+	require.InDelta(t, shippedResident+680e6, raised.Need(s.Members[0], raised.workload()).Resident, 1)
 }
 
 func TestSharedHardwareAndLocalBackupsLowerTheRate(t *testing.T) {

@@ -52,7 +52,8 @@ func TestShippedQuotasFitMemoryAndDisk(t *testing.T) {
 	} {
 		quota := func(setting string) float64 { return shippedNumber(t, name, setting+`[=:] ?(\d+)`) }
 		resident := quota("key_space_bytes") + quota("inbox_memory_bytes") + quota("total_answer_bytes") +
-			350*quota("inbox_entities")
+			350*quota("inbox_entities") + capacity.ClientBytes*quota("max_clients") +
+			capacity.TombstoneBytes*quota("max_tombstones")
 		memory := capacity.Memory(quota("inbox_records"), resident)
 		goMemLimit := 0.9 * shippedNumber(t, name, gib.memory) * (1 << 30)
 		require.Less(t, memory/1.25, 0.7*goMemLimit, "%s: live data would raise the memory warning", name)

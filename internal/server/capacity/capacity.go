@@ -46,6 +46,10 @@ const (
 	bareHTTPRecord = 400
 	// entityBytes is the resident size of an entity.
 	entityBytes = 350
+	// ClientBytes is the resident size of a registered client with a default name, without responses.
+	ClientBytes = 400
+	// TombstoneBytes is the resident size of what remains of a client once it has expired.
+	TombstoneBytes = 280
 	// smallResponse allows for the response of a short transaction, which recordDisk includes.
 	smallResponse = 18
 	// txnKeyOverhead is what an operation adds to a stored response, apart from its key.

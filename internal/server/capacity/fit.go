@@ -84,10 +84,18 @@ func (c Cluster) Need(m Member, w Workload) Need {
 // ResidentQuota returns the resident data that the quotas allow, apart from planned entities.
 func (c Cluster) ResidentQuota(w Workload) float64 {
 	total := float64(c.Settings[fsm.KeySpaceBytes] + c.Settings[fsm.InboxMemoryBytes] + c.Settings[fsm.TotalAnswerBytes])
+	total += ClientBytes*float64(c.Settings[fsm.MaxClients]) + TombstoneBytes*float64(c.Settings[fsm.MaxTombstones])
 	if w.Entities == 0 {
 		total += entityBytes * float64(c.Settings[fsm.InboxEntities])
 	}
 	return total
+}
+
+// ProcessRate returns how many short processes per second can write through an SDK. Each of them
+// stays registered for the default TTL.
+func (c Cluster) ProcessRate() float64 {
+	const msPerSecond = 1000
+	return msPerSecond * float64(c.Settings[fsm.MaxClients]) / float64(c.Settings[fsm.ClientTTL])
 }
 
 func (c Cluster) residentReserve(m Member, w Workload) float64 {

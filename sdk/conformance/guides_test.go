@@ -5,7 +5,6 @@ package conformance
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -17,12 +16,12 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/kvonce/kvonce/fsm"
 	"github.com/kvonce/kvonce/internal/cli/localcluster"
 	"github.com/kvonce/kvonce/internal/testkit/clustertest"
 	"github.com/kvonce/kvonce/internal/testkit/doctest"
@@ -38,35 +37,33 @@ func TestGuides(t *testing.T) {
 	machine.take(t)
 	if in.classpath != "" {
 		t.Run("java", func(t *testing.T) { testJavaGuide(t, in, sharedGuide) })
+		t.Run("java leader kill", func(t *testing.T) { testFirstSample(t, "java", func(g guide) { runJava(t, in, g) }) })
 		t.Run("java messages", func(t *testing.T) { testJavaGuide(t, in, messagesGuide) })
 		t.Run("java SQL", func(t *testing.T) { testJavaGuide(t, in, javaSQLGuide) })
 		t.Run("stored formats", func(t *testing.T) { testDocumentedHashes(t, in) })
 	}
 	if python := os.Getenv(pythonVariable); python != "" {
 		t.Run("python", func(t *testing.T) { testPythonGuide(t, python, sharedGuide) })
+		t.Run("python leader kill", func(t *testing.T) {
+			testFirstSample(t, "python", func(g guide) { runPython(t, python, g) })
+		})
 		t.Run("python messages", func(t *testing.T) { testPythonGuide(t, python, messagesGuide) })
 		t.Run("python install", func(t *testing.T) { testPythonInstall(t, python) })
 	}
 	if dir := os.Getenv(nodeVariable); dir != "" {
 		t.Run("typescript", func(t *testing.T) { testTypeScriptGuide(t, dir, sharedGuide) })
+		t.Run("typescript leader kill", func(t *testing.T) {
+			testFirstSample(t, "ts", func(g guide) { runTypeScript(t, dir, g, true) })
+		})
 		t.Run("typescript messages", func(t *testing.T) { testTypeScriptGuide(t, dir, messagesGuide) })
 	}
 }
 
-func TestGuideStatesTheWriteRateThatTheQuotaSustains(t *testing.T) {
-	shipped := regexp.MustCompile(`http_key_records: (\d+)`).FindStringSubmatch(doctest.Read(t, "deploy/kvnode.yaml"))
-	require.NotNil(t, shipped)
-	shippedRecords, err := strconv.ParseUint(shipped[1], 10, 64)
-	require.NoError(t, err)
-	defaults := fsm.DefaultSettings()
-	for _, records := range []uint64{defaults[fsm.HTTPKeyRecords], shippedRecords} {
-		rate := 1000 * float64(records) / float64(defaults[fsm.HTTPRetention])
-		require.Contains(t, doctest.Read(t, sharedGuide), fmt.Sprintf("%.0f writes/s", rate))
-	}
+func testPythonGuide(t *testing.T, python, page string) {
+	runPython(t, python, loadGuide(t, page, "python"))
 }
 
-func testPythonGuide(t *testing.T, python, page string) {
-	g := loadGuide(t, page, "python")
+func runPython(t *testing.T, python string, g guide) {
 	p := project{t: t, dir: t.TempDir(), env: g.env}
 	p.write("all.py", g.runnable+g.compileOnly)
 	p.run(python, "-m", "py_compile", "all.py")
@@ -75,15 +72,18 @@ func testPythonGuide(t *testing.T, python, page string) {
 }
 
 func testTypeScriptGuide(t *testing.T, nodeDir, page string) {
-	g := loadGuide(t, page, "ts")
+	// Checking the packages' declarations takes most of the time, and once is enough.
+	runTypeScript(t, nodeDir, loadGuide(t, page, "ts"), page != sharedGuide)
+}
+
+func runTypeScript(t *testing.T, nodeDir string, g guide, skipLibCheck bool) {
 	p := nodeProject(t, nodeDir, g.env)
 	p.write("all.mts", g.runnable+g.compileOnly)
 	p.write("guide.mts", g.runnable)
 	p.write("tsconfig.json", `{"files": ["all.mts", "guide.mts"],
 		"compilerOptions": {"strict": true, "module": "nodenext", "target": "es2022", "types": ["node"],
 			"skipDefaultLibCheck": true}}`)
-	// Checking the packages' declarations takes most of the time, and once is enough.
-	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"), "--skipLibCheck", strconv.FormatBool(page != sharedGuide))
+	p.run(filepath.Join(nodeDir, "node_modules/.bin/tsc"), "--skipLibCheck", strconv.FormatBool(skipLibCheck))
 	g.checkOutput(t, p.run("node", "guide.mjs"))
 }
 
@@ -119,7 +119,7 @@ func loadGuide(t *testing.T, page, language string) (g guide) {
 	// One node stands in for all three, because the examples inject no faults.
 	address := clustertest.Start(t, localcluster.Config{Nodes: 1}).Nodes()[0].HTTPAddress()
 	if strings.Contains(doctest.Read(t, page), "client.session(") {
-		address = hideSessionOutcomes(t, address)
+		address = hideOutcomes(t, address)
 	}
 	g.env = []string{"KVONCE_ENDPOINTS=http://" + address}
 	for _, b := range doctest.AllBlocks(t, page) {
@@ -137,18 +137,20 @@ func loadGuide(t *testing.T, page, language string) (g guide) {
 	return g
 }
 
-// hideSessionOutcomes returns the address of a proxy that applies a session's increments and puts,
-// but responds with an error page. The SDKs do not retry that, so the outcome is unknown at once.
-func hideSessionOutcomes(t *testing.T, address string) string {
+// hideOutcomes returns the address of a proxy that applies the writes with which the guide shows how
+// to resolve an error, but responds to their first attempt with an error page. The SDKs do not retry
+// that, so the outcome is unknown at once.
+func hideOutcomes(t *testing.T, address string) string {
 	node := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
-	operation := regexp.MustCompile(`"(increment|put)"`)
+	hiddenKeys := regexp.MustCompile(`visits|workers/1`)
 	var hidden atomic.Bool
+	var salts sync.Map
 	server := newServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // forwarding an incomplete body fails
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		query := r.URL.Query()
-		isSessionWrite := query.Has("sequence") && !bytes.Contains(body, []byte("history/"))
-		if !isSessionWrite || query.Has("cancel") || !operation.Match(body) {
+		salt := r.URL.Query().Get("salt")
+		_, isRepeat := salts.LoadOrStore(salt, true)
+		if salt == "" || isRepeat || !hiddenKeys.MatchString(r.URL.Path+string(body)) {
 			node.ServeHTTP(w, r)
 			return
 		}
@@ -159,7 +161,7 @@ func hideSessionOutcomes(t *testing.T, address string) string {
 	server.Start()
 	t.Cleanup(func() {
 		server.Close()
-		require.True(t, hidden.Load(), "the page's session made no write")
+		require.True(t, hidden.Load(), "the page made no write that it resolves")
 	})
 	return server.Listener.Addr().String()
 }

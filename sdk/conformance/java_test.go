@@ -90,7 +90,10 @@ func testJavaSQL(t *testing.T, in installation) {
 
 // testJavaGuide runs the page's statements as the body of a main method.
 func testJavaGuide(t *testing.T, in installation, page string) {
-	g := loadGuide(t, page, "java")
+	runJava(t, in, loadGuide(t, page, "java"))
+}
+
+func runJava(t *testing.T, in installation, g guide) {
 	imports := regexp.MustCompile(`(?m)^import .*\n`)
 	p := project{t: t, dir: t.TempDir()}
 	p.write("Guide.java", strings.Join(imports.FindAllString(g.runnable, -1), "")+

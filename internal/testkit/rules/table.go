@@ -29,16 +29,16 @@ var (
 
 var store = section{
 	"The store",
-	"Outside Go, a session provides the retries and outcomes of a registered client. Spring applications use the Java client.",
+	"Spring applications use the Java client.",
 	languages,
 	[]rule{
 		row("A write is applied once, even if its response is lost.",
-			goEngine("TestRetryAfterLostResponseIsDeduplicated"), allSDKs("session lost responses")),
+			goEngine("TestRetryAfterLostResponseIsDeduplicated"), allSDKs("lost write responses")),
 		row("A client leaves an isolated node that is the first of a DNS name's addresses.",
 			goNodes("TestClientLeavesAnIsolatedNodeThatItsNameListsFirst"),
 			times(3, no("The HTTP library chooses the address, so [list every node](../operations/network.md#one-address-is-enough)."))),
 		row("After a timeout, you can find out whether a write was applied.",
-			goEngine("TestWaitReturnsResultOfTimedOutWrite"), allSDKs("session timeout")),
+			goEngine("TestWaitReturnsResultOfTimedOutWrite"), allSDKs("unknown outcome")),
 		row("After a registration expires, only writes that did not run are sent again.",
 			goEngine("TestExpiredClientResendsOnlyWritesThatDidNotRun"), allSDKs("session expiry in flight")),
 		row("A write with your own idempotency key, or a journal label in Go, is applied once across restarts.",

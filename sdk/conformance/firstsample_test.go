@@ -35,7 +35,9 @@ func testFirstSample(t *testing.T, language string, run func(guide)) {
 	require.True(t, killed.Load(), "the sample made no 500th write")
 
 	// The console's pages show these two responses.
-	leader := "http://" + clustertest.WaitReady(t, c).HTTPAddress()
+	node, _, err := c.Leader(t.Context())
+	require.NoError(t, err)
+	leader := "http://" + node.HTTPAddress()
 	var registry struct{ Clients []struct{ ID string } }
 	getJSON(t, leader+"/v1/clients", &registry)
 	require.Len(t, registry.Clients, 1)

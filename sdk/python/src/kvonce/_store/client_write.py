@@ -31,7 +31,7 @@ _ACKNOWLEDGMENT_TIMEOUT = 1.0  # the write has succeeded, so an outage must not 
 # Another copy of this process, such as one resumed from the same snapshot, has used the number.
 _NUMBER_TAKEN = ("SEQUENCE_REUSED", "STALE_SEQUENCE")
 # With the outcome "not_applied", the log has decided that the write never runs under its number.
-_NEVER_RUNS = ("CLIENT_EXPIRED", "CANCELLED", "ANSWER_TOO_LARGE")
+_NEVER_RUNS = ("CLIENT_EXPIRED", "CANCELLED")
 # These attempts did not run, but they say nothing about earlier ones.
 _NOT_OURS = ("WRONG_CLUSTER", "WRONG_SECRET", "SEQUENCE_REUSED")
 

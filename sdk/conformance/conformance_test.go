@@ -132,6 +132,8 @@ var cases = []testCase{
 	{name: "once late completion", run: testLateCompletion},
 }
 
+func allCases() []testCase { return slices.Concat(cases, defaultWriteCases, ticketCases, sessionCases) }
+
 // env is the environment of one test case. The cluster and the driver are shared with other cases.
 type env struct {
 	*testing.T
@@ -237,10 +239,11 @@ func TestConformance(t *testing.T) {
 	sdks := enabledSDKs(t)
 	c := startCluster(t, currentVersion(t), clustertest.Steady()...)
 	drivers := startDrivers(t, sdks, c)
-	runCases(t, c, drivers, slices.Concat(cases, sessionCases))
+	runCases(t, c, drivers, allCases())
 	if python := os.Getenv(pythonVariable); python != "" {
 		t.Run("forked session", func(t *testing.T) { testForkedSession(t, c, python) })
 	}
 	t.Run("concurrent duplicates", func(t *testing.T) { testConcurrentDuplicates(t, c, drivers) })
+	t.Run("shared tickets", func(t *testing.T) { testSharedTickets(t, c, drivers) })
 	t.Run("shared messages", func(t *testing.T) { testSharedMessages(t, c, drivers) })
 }

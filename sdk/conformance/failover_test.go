@@ -27,10 +27,17 @@ func TestFailover(t *testing.T) {
 	drivers := startDrivers(t, sdks, c)
 
 	t.Run("leader kills", func(t *testing.T) {
+		var repeats []func()
+		for _, d := range drivers {
+			e := newEnv(t, c, d)
+			k := e.unresolved(hideOutcome, e.addOne())
+			repeats = append(repeats, func() { e.repeat(e.addOne(), k).returns("1") })
+		}
 		l := startLoad(t, c, drivers, drivers...)
 		for range slow.Size(2, 6) {
 			leader := clustertest.WaitReady(t, c.Cluster)
 			l.during(func() { c.kill(t, leader) })
+			runAll(repeats)
 			c.start(t, leader)
 		}
 		l.verify()
@@ -49,6 +56,9 @@ func TestFailover(t *testing.T) {
 	})
 }
 
+// impatientTimeout is for one worker of each driver. It is too short for most failovers.
+const impatientTimeout = 300 * time.Millisecond
+
 // load is a set of workers that all increment one counter and deliver the same sequence of
 // messages. To save CPU time, they run at full speed only around a fault.
 type load struct {
@@ -58,7 +68,8 @@ type load struct {
 	workers []*pacer
 	stop    func()
 	failed  atomic.Bool
-	watches []*call // watches on the counter
+	repeats atomic.Int64 // how many increments timed out, and were repeated
+	watches []*call      // watches on the counter
 
 	mu         sync.Mutex
 	increments []int           // the values returned by the increments
@@ -85,14 +96,18 @@ func startLoad(t *testing.T, c *cluster, drivers []*driver, watchers ...*driver)
 	}
 	t.Cleanup(l.stop)
 	for _, d := range drivers {
-		for range workersPerDriver {
+		for i := range workersPerDriver {
+			timeout := waitTimeout
+			if i == 0 {
+				timeout = impatientTimeout
+			}
 			// Each worker has its own client, so that some workers are likely to be connected to
 			// whichever node fails.
 			client, pace := connect(t, d, c), &pacer{wake: make(chan struct{}, 1)}
 			l.workers = append(l.workers, pace)
 			workers.Go(func() {
 				for ; !stopping.Load(); pace.endRound() {
-					if !assert.NoError(t, l.round(client)) {
+					if !assert.NoError(t, l.round(client, timeout)) {
 						l.failed.Store(true)
 						return
 					}
@@ -106,9 +121,9 @@ func startLoad(t *testing.T, c *cluster, drivers []*driver, watchers ...*driver)
 
 // round increments the counter and delivers a message. About two other rounds deliver the same
 // message.
-func (l *load) round(c *client) error {
+func (l *load) round(c *client, timeout time.Duration) error {
 	var text string
-	if err := c.increment(l.name).decode(&text); err != nil {
+	if err := l.increment(c, timeout).decode(&text); err != nil {
 		return err
 	}
 	value, err := strconv.Atoi(text)
@@ -121,6 +136,18 @@ func (l *load) round(c *client) error {
 	l.deliveries[value/3] = append(l.deliveries[value/3], delivery)
 	l.mu.Unlock()
 	return delivery.decode(new(int))
+}
+
+// increment increments the counter. If that fails within a short timeout, it repeats the call with
+// the error's idempotency key, as the manual advises.
+func (l *load) increment(c *client, timeout time.Duration) *call {
+	first := c.increment(l.name, object{"timeout_ms": timeout.Milliseconds()})
+	response, err := first.wait()
+	if err != nil || response.Error == nil || timeout != impatientTimeout {
+		return first
+	}
+	l.repeats.Add(1)
+	return c.increment(l.name, withKey(response.Error.IdempotencyKey))
 }
 
 // pacer counts a worker's rounds, and slows the worker down once it has reached its target.
@@ -196,5 +223,5 @@ func (l *load) verify() {
 			delivery.returns(resultOf[int](deliveries[0]))
 		}
 	}
-	l.t.Logf("%d increments and %d messages", len(l.increments), len(l.deliveries))
+	l.t.Logf("%d increments with %d repeats, and %d messages", len(l.increments), l.repeats.Load(), len(l.deliveries))
 }

@@ -23,9 +23,7 @@ func startClusterAtLevel7(t *testing.T, programs released.Programs) *cluster {
 
 // testBelowLevel8 uses the features of level 8 at each stage of an upgrade from the last release,
 // while the cluster is held at level 7.
-func testBelowLevel8(t *testing.T, sdks []sdk) {
-	c := startClusterAtLevel7(t, releasedVersion(t))
-	drivers := startDrivers(t, sdks, c)
+func testBelowLevel8(t *testing.T, c *cluster, drivers []*driver) {
 	check := func(stage string, n *localcluster.Node) {
 		for _, d := range drivers {
 			t.Run(stage+"/"+d.name, func(t *testing.T) {

@@ -111,12 +111,34 @@ func (c *cluster) replaceLeader(t *testing.T) {
 	clustertest.WaitReady(t, c.Cluster)
 }
 
-func (c *cluster) backUpAndRestore(t *testing.T) {
+func (c *cluster) backUpAndRestore(t *testing.T) { c.restore(t, c.backUp(t)) }
+
+// backUp returns the path of a new backup.
+func (c *cluster) backUp(t *testing.T) string {
 	backup := filepath.Join(c.dir, "backup")
 	c.kvclient(t, "snapshot", "save", backup)
+	return backup
+}
+
+// destroy kills the members and deletes their data.
+func (c *cluster) destroy(t *testing.T) {
 	c.kill(t, c.members...)
 	for _, n := range c.members {
 		require.NoError(t, os.RemoveAll(n.DataDir()))
+	}
+}
+
+// wipe replaces the cluster with an empty one, which has the same addresses and new tokens.
+func (c *cluster) wipe(t *testing.T) {
+	c.destroy(t)
+	c.start(t, c.members...)
+	c.enableAuthentication(t)
+	c.catchUp(t)
+}
+
+func (c *cluster) restore(t *testing.T, backup string) {
+	c.destroy(t)
+	for _, n := range c.members {
 		restore := exec.Command(c.programs.Node, "restore", backup, "--id="+n.ID(), "--data-dir="+n.DataDir(), c.initialCluster(),
 			"--pause-consumers=false")
 		output, err := restore.CombinedOutput()

@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"cmp"
 	"net/http"
 	"strings"
 
@@ -104,10 +105,8 @@ func testReadTimeout(e *env) {
 // checks that the increment is applied once.
 func resolve(e *env, p *proxy, key string, unknown failure) {
 	e.Helper()
-	require.NotEmpty(e, unknown.IdempotencyKey)
-	if sent := idempotencyKey(p.received(incrementRoute)[0]); sent != "" {
-		require.Equal(e, sent, unknown.IdempotencyKey)
-	}
+	sent := p.received(incrementRoute)[0]
+	require.Equal(e, cmp.Or(idempotencyKey(sent), ticketOf(sent).String()), unknown.IdempotencyKey)
 	e.increment(key, withKey(unknown.IdempotencyKey)).returns("1")
 	require.Equal(e, "1", e.value(key))
 }

@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"io"
@@ -53,6 +54,8 @@ const (
 	incrementRoute = "/v1/incr/"
 	txnRoute       = "/v1/txn"
 )
+
+var writeRoutes = []string{keyRoute, incrementRoute, txnRoute}
 
 // startProxy starts a proxy with a certificate from the CA in certsDir.
 func startProxy(t *testing.T, c *cluster, certsDir string) *proxy {
@@ -180,6 +183,16 @@ type fault func(*transit)
 
 func pass(x *transit) { x.respond(x.forward()) }
 
+// passOnce is like pass, but also returns the responses that the proxy would otherwise retry.
+func passOnce(x *transit) {
+	c := x.proxy.cluster
+	response, err := c.exchangeWith(context.Background(), c.urls()[0], x.request)
+	if err != nil {
+		dropRequest(x)
+	}
+	x.respond(response)
+}
+
 func dropRequest(*transit) { panic(http.ErrAbortHandler) }
 
 func dropResponse(x *transit) {
@@ -212,6 +225,13 @@ func truncateResponse(x *transit) {
 func errorPage(status int) fault {
 	return func(x *transit) {
 		x.forward()
+		gatewayPage(status)(x)
+	}
+}
+
+// gatewayPage is like errorPage, but does not forward the request.
+func gatewayPage(status int) fault {
+	return func(x *transit) {
 		x.respond(httpResponse{status, http.Header{"Content-Type": {"text/html"}}, []byte("<h1>Upstream failed</h1>")})
 	}
 }

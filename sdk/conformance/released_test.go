@@ -27,6 +27,12 @@ var crossVersionCases = []string{
 // level8Cases need a cluster that is not held at level 7.
 var level8Cases = []string{"inclusive comparisons", "put next"}
 
+// currentSDKCases need what the last release's SDKs lack, but must work with its nodes.
+var currentSDKCases = []string{
+	"default write shared registration", "default write large response", "large reading transaction", "ticket format",
+	"ticket in a raw header",
+}
+
 // installRelease prepares a release's SDKs with the tools of in.
 func (in installation) installRelease(t *testing.T, version string) installation {
 	source := t.TempDir()
@@ -65,10 +71,15 @@ func TestAcrossVersions(t *testing.T) {
 		runCrossVersionCases(t, releasedSDKs, currentVersion(t))
 	})
 	t.Run("current SDKs with released nodes", func(t *testing.T) {
-		runCrossVersionCases(t, currentSDKs, releasedVersion(t))
+		runCrossVersionCases(t, currentSDKs, releasedVersion(t), currentSDKCases...)
 	})
 	t.Run("both SDKs below level 8", func(t *testing.T) {
-		testBelowLevel8(t, slices.Concat(currentSDKs, releasedSDKs))
+		c := startClusterAtLevel7(t, releasedVersion(t))
+		currentDrivers, releasedDrivers := startDrivers(t, currentSDKs, c), startDrivers(t, releasedSDKs, c)
+		t.Run("ticket in a released SDK", func(t *testing.T) {
+			testTicketInReleasedSDKs(t, c, currentDrivers[0], releasedDrivers)
+		})
+		testBelowLevel8(t, c, slices.Concat(currentDrivers, releasedDrivers))
 	})
 }
 
@@ -81,11 +92,11 @@ func (in installation) releasedSDKs(t *testing.T) []sdk {
 	return sdks
 }
 
-func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs) {
+func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs, more ...string) {
 	t.Run("not held", func(t *testing.T) {
 		c := startCluster(t, programs, clustertest.Steady()...)
 		c.awaitFeatureLevel(t, released.Levels[released.Latest])
-		runCases(t, c, startDrivers(t, sdks, c), casesNamed(t, slices.Concat(crossVersionCases, level8Cases)))
+		runCases(t, c, startDrivers(t, sdks, c), casesNamed(t, slices.Concat(crossVersionCases, level8Cases, more)))
 	})
 	t.Run("held at level 7", func(t *testing.T) {
 		c := startClusterAtLevel7(t, programs)
@@ -94,7 +105,7 @@ func runCrossVersionCases(t *testing.T, sdks []sdk, programs released.Programs) 
 }
 
 func casesNamed(t *testing.T, names []string) []testCase {
-	selected := slices.DeleteFunc(slices.Concat(cases, sessionCases), func(tc testCase) bool {
+	selected := slices.DeleteFunc(allCases(), func(tc testCase) bool {
 		return !slices.Contains(names, tc.name)
 	})
 	require.Len(t, selected, len(names))

@@ -44,15 +44,18 @@ type usage struct{ inboxRecords, clients, tombstones, answers, answerBytes int }
 // usage reads the metrics of a node that has applied every acknowledged write.
 func (c *cluster) usage(t *testing.T) usage {
 	c.catchUp(t)
-	metrics := string(c.asRoot(t, http.MethodGet, "/metrics", "").body)
-	gauge := func(name string) int {
-		match := regexp.MustCompile(`(?m)^kvonce_` + name + ` (.*)$`).FindStringSubmatch(metrics)
-		require.NotNil(t, match, name)
-		value, err := strconv.ParseFloat(match[1], 64)
-		require.NoError(t, err)
-		return int(value)
-	}
+	metrics := c.asRoot(t, http.MethodGet, "/metrics", "")
+	gauge := func(name string) int { return metric(t, metrics, name) }
 	return usage{gauge("inbox_records"), gauge("clients"), gauge("tombstones"), gauge("answers"), gauge("answer_bytes")}
+}
+
+// metric returns the value of a metric without labels.
+func metric(t *testing.T, metrics httpResponse, name string) int {
+	match := regexp.MustCompile(`(?m)^kvonce_` + name + ` (.*)$`).FindStringSubmatch(string(metrics.body))
+	require.NotNil(t, match, name)
+	value, err := strconv.ParseFloat(match[1], 64)
+	require.NoError(t, err)
+	return int(value)
 }
 
 // expireClients removes the registrations that kvclient has left, and returns what remains.
@@ -84,7 +87,7 @@ func testVolume(t *testing.T, c *cluster, drivers []*driver) {
 		started := time.Now()
 		var first usage
 		for batch := range batches {
-			values := resultOf[[]string](s.send("increments", object{"key": key, "count": size - 1, "workers": 16}))
+			values := s.increments(key, size-1, 16)
 			requireConsecutive(t, values, batch*size+1, size-1)
 			s.increment(key).returns(strconv.Itoa((batch + 1) * size)) // acknowledges all others
 			if batch == 0 {

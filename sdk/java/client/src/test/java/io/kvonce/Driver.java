@@ -24,6 +24,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
+import java.util.function.ToLongBiFunction;
 import java.util.stream.Stream;
 
 /** Runs one request of the conformance suite. sdk/conformance/README.md describes the protocol. */
@@ -130,7 +131,7 @@ final class Driver extends Thread {
             case "put_ephemeral" -> CLIENTS.put(r.string("as"), session.putEphemeral(data(r, "key"), data(r, "value")));
             case "delete" -> session.delete(data(r, "key"));
             case "increment" -> "" + session.increment(data(r, "key"), integer(r, "by", 1L), integer(r, "min", null));
-            case "increments" -> increments(session);
+            case "increments" -> increments(session::increment);
             case "compare_and_swap" -> session.compareAndSwap(data(r, "key"),
                     r.has("expected") ? data(r, "expected") : null, data(r, "value"), duration(r, "ttl_ms"));
             case "txn" -> encode(session.txn(txn(r)));
@@ -143,7 +144,7 @@ final class Driver extends Thread {
         };
     }
 
-    private Queue<String> increments(Session session) throws Exception {
+    private Queue<String> increments(ToLongBiFunction<String, Long> increment) throws Exception {
         Queue<String> values = new ConcurrentLinkedQueue<>();
         AtomicLong remaining = new AtomicLong(request.has("count") ? request.number("count") : Long.MAX_VALUE);
         AtomicBoolean written = new AtomicBoolean();
@@ -151,7 +152,7 @@ final class Driver extends Thread {
             boolean last = false;
             while (!last && remaining.getAndDecrement() > 0) {
                 last = proceed.getCount() == 0;
-                values.add("" + session.increment(request.string("key"), 1));
+                values.add("" + increment.applyAsLong(request.string("key"), 1L));
                 if (!written.getAndSet(true)) {
                     emit(Json.of("event", "written"));
                 }
@@ -179,6 +180,7 @@ final class Driver extends Thread {
             }
             case "delete" -> client.delete(data(r, "key"));
             case "increment" -> "" + client.increment(data(r, "key"), integer(r, "by", 1L), integer(r, "min", null));
+            case "increments" -> increments(client::increment);
             case "list" -> list(client, r).map(Driver::encode).toList();
             case "compare_and_swap" -> client.compareAndSwap(data(r, "key"),
                     r.has("expected") ? data(r, "expected") : null, data(r, "value"), duration(r, "ttl_ms"));

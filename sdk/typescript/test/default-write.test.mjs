@@ -93,13 +93,13 @@ timedTest("a fallback fails as any write with a generated key does", async () =>
   const { client, to } = fakeCluster({ numbered: restored, keyed: frozen });
   const error = await failure(client.increment("k"));
   assert.equal(summary(error), "OutcomeUnknownError UNANSWERED unknown");
-  assert.equal(error.idempotencyKey, to("keyed")[0].headers["Idempotency-Key"]);
+  assert.equal(error.idempotencyKey, to("numbered")[0].query.salt);
 });
 
 timedTest("a fallback gets only the time that remains", async (clock) => {
-  const { client } = fakeCluster({ numbered: after(2000, restored), keyed: frozen });
+  const { client, to } = fakeCluster({ numbered: after(2000, restored), keyed: frozen });
   await failure(client.increment("k"));
-  assert.equal(clock.now, 10_001);
+  assert.deepEqual([to("keyed")[0].at, clock.now], [2001, 10_001]);
 });
 
 timedTest("a fallback is not sent just before its deadline", async () => {

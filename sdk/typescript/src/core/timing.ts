@@ -86,8 +86,12 @@ export async function settleWithin<T>(promise: Promise<T>, ms: number, signal?: 
   return Promise.race([promise, setImmediate(undefined)]); // Node runs due timers before it reads sockets.
 }
 
-/** Waits for an exponentially growing, jittered delay, but not beyond the deadline. */
-export function backOff(round: number, deadline: number, signal: AbortSignal | undefined): Promise<void> {
+/** Returns the end of an exponentially growing, jittered delay, or the deadline if earlier. */
+export function backOffEnd(round: number, deadline: number): number {
   const delayMs = Math.min(20 * 2 ** round, 500) * (0.5 + Math.random() / 2);
-  return sleepUntil(Math.min(performance.now() + delayMs, deadline), signal);
+  return Math.min(performance.now() + delayMs, deadline);
+}
+
+export function backOff(round: number, deadline: number, signal: AbortSignal | undefined): Promise<void> {
+  return sleepUntil(backOffEnd(round, deadline), signal);
 }

@@ -1,6 +1,6 @@
 // Failover and retries for one request.
 
-import { backOff, onAbort, sleepUntil } from "../core/timing.js";
+import { atTime, backOffEnd, onAbort } from "../core/timing.js";
 import type { Endpoints } from "./endpoints.js";
 import { type Failure, type FailureLog, noResponse } from "./failure.js";
 import type { Limits } from "./request.js";
@@ -32,8 +32,9 @@ export class Call<T> {
   readonly #deadline: number;
   readonly #failures: FailureLog;
   readonly #inFlight = new Set<AbortController>();
-  /** Aborts when the call has a final response or ends, which interrupts every wait. */
-  readonly #over = new AbortController();
+  /** They end the waits when the call is over. An AbortSignal would cost much more CPU time. */
+  readonly #interrupts: (() => void)[] = [];
+  #isOver = false;
   #latest: AbortController | undefined;
   #final: AttemptResult<T> | undefined;
   /** Whether no node has responded, and no connection has failed. */
@@ -53,7 +54,7 @@ export class Call<T> {
       this.#end();
     });
     await this.#tryEndpoints();
-    if (this.#awaitsGrant()) await sleepUntil(this.#deadline, this.#over.signal);
+    if (this.#awaitsGrant()) await this.#waitUntil(this.#deadline);
     this.#end();
     stopListening();
     if (this.#final && "value" in this.#final) return this.#final.value;
@@ -68,7 +69,7 @@ export class Call<T> {
     for (let round = 0; this.#isActive(); round++) {
       const endpoints = this.#endpoints.inOrder().filter((endpoint) => this.#failures.isWorthTrying(endpoint));
       if (endpoints.length === 0) return;
-      if (round > 0) await backOff(round - 1, this.#deadline, this.#over.signal);
+      if (round > 0) await this.#waitUntil(backOffEnd(round - 1, this.#deadline));
       for (const endpoint of endpoints) {
         if (this.#isActive()) await this.#try(endpoint);
       }
@@ -79,17 +80,17 @@ export class Call<T> {
   async #try(endpoint: string): Promise<void> {
     const patienceEnds = Math.min(performance.now() + this.#patienceMs(), this.#deadline);
     const attempt = new AbortController();
-    await Promise.race([this.#attempt(endpoint, attempt), sleepUntil(patienceEnds, this.#over.signal)]);
+    await Promise.race([this.#attempt(endpoint, attempt), this.#waitUntil(patienceEnds)]);
     if (!this.#inFlight.has(attempt)) return;
     this.#failures.add(endpoint, noResponse(endpoint));
-    if (!this.#over.signal.aborted) this.#endpoints.failed(endpoint);
+    if (!this.#isOver) this.#endpoints.failed(endpoint);
   }
 
   async #attempt(endpoint: string, attempt: AbortController): Promise<void> {
     this.#inFlight.add(attempt);
     this.#latest = attempt;
     const result = await this.#send(endpoint, attempt.signal);
-    if (this.#over.signal.aborted) return;
+    if (this.#isOver) return;
     this.#inFlight.delete(attempt);
     this.onlySlow = false;
     if (!("value" in result)) this.#failures.add(endpoint, result);
@@ -121,11 +122,21 @@ export class Call<T> {
   }
 
   #isActive(): boolean {
-    return !this.#final && !this.#over.signal.aborted && performance.now() < this.#deadline;
+    return !this.#final && !this.#isOver && performance.now() < this.#deadline;
+  }
+
+  /** Waits until a time on the performance.now() clock, or until the call is over. */
+  async #waitUntil(time: number): Promise<void> {
+    if (this.#isOver) return;
+    await new Promise<void>((resolve) => {
+      const clearTimer = atTime(time, resolve);
+      this.#interrupts.push(clearTimer, resolve);
+    });
   }
 
   #end(): void {
-    this.#over.abort("the call is over"); // the default reason would capture a stack trace
+    this.#isOver = true;
+    for (const interrupt of this.#interrupts.splice(0)) interrupt();
     for (const attempt of this.#inFlight) attempt.abort();
   }
 }

@@ -42,12 +42,15 @@ export class DefaultRequest {
     onDequeue?: Request<T>["onDequeue"],
   ): Promise<{ value: T } | KvonceError> {
     const request = this.#sequenced.build(command);
-    const review = (failure: Failure, headers: Headers): Failure => {
+    const reviewSequenced = request.review;
+    // Spreading the request into a copy with more fields is slow enough to matter on Node.js 20.
+    request.onDequeue = onDequeue;
+    request.review = (failure, headers) => {
       this.maybeAppliedEarlier = this.#failures.maybeApplied;
-      return this.#review(request.review(failure, headers));
+      return this.#review(reviewSequenced(failure, headers));
     };
     try {
-      return { value: await transport.send({ ...request, review, onDequeue }, limits, this.#failures) };
+      return { value: await transport.send(request, limits, this.#failures) };
     } catch (error) {
       return asKvonceError(error);
     }

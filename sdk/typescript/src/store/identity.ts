@@ -1,6 +1,7 @@
 // Who a registered client is, and the requests that concern its registration itself.
 
-import { randomBytes } from "node:crypto";
+import { Buffer } from "node:buffer";
+import { randomFillSync } from "node:crypto";
 
 import { parseObject, readInteger, readString } from "../core/json.js";
 import type { Reply, Request } from "./request.js";
@@ -38,9 +39,14 @@ export interface Registered {
   sentAt: number;
 }
 
-/** Returns a new secret or salt. */
+const randomBuffer = Buffer.alloc(16);
+
+/**
+ * Returns a new secret or salt. It generates no bytes in advance, as `randomUUID` does, because all
+ * copies of a virtual machine's snapshot would share those.
+ */
 export function randomHex(): string {
-  return randomBytes(16).toString("hex");
+  return randomFillSync(randomBuffer).toString("hex");
 }
 
 /** All requests with one secret get the same registration, until that is first used. */

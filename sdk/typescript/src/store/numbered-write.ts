@@ -63,7 +63,8 @@ export class NumberedWrite<T> {
   /** Throws the caller's error if the write must not be sent in another way. */
   async send(limits: Limits): Promise<NumberedResult<T>> {
     const deadline = performance.now() + limits.timeoutMs;
-    const command = { ...this.#write, decode: (reply: Reply) => this.#decode(reply) };
+    const { method, path, body } = this.#write;
+    const command = { method, path, body, decode: (reply: Reply) => this.#decode(reply) };
     const result = await this.#request.send(this.#transport, command, limits, () => this.#takeNumber());
     if (this.#foundUnusable) return { kind: "unnumbered" };
     if (result instanceof KvonceError) return this.#fail(result);

@@ -55,7 +55,7 @@ export class Transport {
         throw failures.queueTimeout(Math.round(limits.timeoutMs - remainingMs));
       }
       if (request.onDequeue?.() === false) throw failures.withdrawn();
-      return await this.#call(request, { ...limits, delayMs }, deadline, failures);
+      return await this.#call(request, { delayMs, ...limits }, deadline, failures);
     } finally {
       limiter.release();
     }

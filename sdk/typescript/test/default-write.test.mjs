@@ -63,7 +63,6 @@ timedTest("a success that is not from the log is retried with the same number an
 for (const [name, numbered, nextWrite] of [
   ["an expiry", decided(410, "CLIENT_EXPIRED", "not_applied"), "2.1.1"],
   ["an expiry after a lost attempt", inTurn(connectionReset, decided(410, "CLIENT_EXPIRED", "not_applied")), "2.1.1"],
-  ["a response that is too large", decided(413, "ANSWER_TOO_LARGE", "not_applied"), "1.2.2"],
   ["a full response quota", inTurn(answersFull, cancelled), "1.2.2"],
   ["a restore", inTurn(problem(503, "NOT_READY", "refused"), restored), "2.1.1"],
   ["a wipe", inTurn(connectionRefused, wiped), "2.1.1"],
@@ -112,6 +111,7 @@ timedTest("a fallback is not sent just before its deadline", async () => {
 
 for (const [numbered, expected] of [
   [decided(409, "BELOW_MIN", "not_applied"), "KvonceError BELOW_MIN not_applied"],
+  [decided(413, "ANSWER_TOO_LARGE", "not_applied"), "KvonceError ANSWER_TOO_LARGE not_applied"],
   [connectionRefused, "UnavailableError UNAVAILABLE not_applied"],
 ]) {
   timedTest(`${expected} settles the number, and has an ordinary key`, async () => {

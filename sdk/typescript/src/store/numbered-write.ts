@@ -26,7 +26,7 @@ const ENDS_REGISTRATION = [
   "SEQUENCE_REUSED",
 ];
 /** With `not_applied`, these blame the registry. Any other code is the write's own result. */
-const REGISTRY_FAILURES = ["CLIENT_EXPIRED", "CANCELLED", "ANSWER_TOO_LARGE"];
+const REGISTRY_FAILURES = ["CLIENT_EXPIRED", "CANCELLED"];
 /**
  * These show only that the attempt which got them did not run. A number is reused if another copy
  * of a virtual machine's snapshot took it. Only that copy may acknowledge it, so it is never

@@ -171,7 +171,7 @@ final class DefaultWrite<T> {
     /** Returns whether the write failed only for the registry's own reasons, and provably never ran. */
     private static boolean registryCannotTake(SequencedCall<?> call, KvonceException error) {
         return switch (error.code()) {
-            case "CLIENT_EXPIRED", "CANCELLED", "ANSWER_TOO_LARGE" -> error.outcome() == Outcome.NOT_APPLIED;
+            case "CLIENT_EXPIRED", "CANCELLED" -> error.outcome() == Outcome.NOT_APPLIED;
             // SEQUENCE_REUSED means that another copy of a VM snapshot has taken the number.
             case "WRONG_CLUSTER", "WRONG_SECRET", "SEQUENCE_REUSED" -> !call.hasUnansweredAttempt();
             default -> false;

@@ -47,12 +47,19 @@ class FallbackTest extends WithScriptedNode {
     @Test
     void writeThatTheLogRulesOutUsesItsSaltAsTheKey() {
         for (String reply : List.of(decision(410, "CLIENT_EXPIRED", "not_applied"),
-                decision(409, "CANCELLED", "not_applied"), decision(413, "ANSWER_TOO_LARGE", "not_applied"))) {
+                decision(409, "CANCELLED", "not_applied"))) {
             node.requests.clear();
             node.replyToNumbered(LOST, reply);
             assertEquals(5, client.increment("n", 1), reply);
             assertEquals(node.matching("&sequence=").get(0).get("salt"), node.last().key());
         }
+    }
+
+    @Test
+    void oversizedResponseDoesNotLeadToAKey() {
+        node.replyToNumbered(decision(413, "ANSWER_TOO_LARGE", "not_applied"));
+        failsWith("ANSWER_TOO_LARGE", Outcome.NOT_APPLIED, () -> client.increment("n", 1));
+        assertEquals(List.of(), node.keyed());
     }
 
     @Test

@@ -179,7 +179,7 @@ func testResponseQuota(e *env) {
 	c.repeat(e.addOne(), k).returns("1")
 
 	e.send("txn", e.counting(e.fill("larger", 2*responseQuota))).
-		failsWith(failure{Status: http.StatusRequestEntityTooLarge})
+		failsWith(failure{Code: "ANSWER_TOO_LARGE", Outcome: "not_applied"})
 	require.Equal(e, strconv.Itoa(1+writes), e.counter())
 }
 

@@ -79,8 +79,16 @@ run_commands() {
 	released_test internal/server/httpapi '^Test(DocumentedRegisteredClient|G1RetriedKeyedWriteTakesEffectOnce)$'
 }
 
+# The proxy in 0.11.0's test of its guide takes every sequenced write for a session's, and hides its
+# outcome. The guide's history is written without a session, but those writes are now sequenced too.
+spare_plain_writes() {
+	sed -i 's#|| !operation.Match(body) {#|| !operation.Match(body) || bytes.Contains(body, []byte("history/")) {#' \
+		"$release/sdk/conformance/guides_test.go"
+}
+
 run_sdk_programs() {
 	use_sdks
+	spare_plain_writes
 	released_test sdk/conformance '^Test(Guides|Recipes|TestingHelpers|SQLDrivers)$'
 	released_test sdk/conformance '^TestSQLInbox$/^(python|typescript)$|^TestSQLOutbox$/^relay|^TestCommonJS$/^nestjs$'
 }

@@ -1,10 +1,13 @@
 """Writes without an idempotency key, against scripted nodes. The conformance suite has real ones."""
 
 import asyncio
+import os
 import re
 import subprocess
 import sys
 import threading
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -52,11 +55,19 @@ def test_each_write_acknowledges_the_earlier_ones(kind):
     nodes = Nodes(COUNTED, decided(409, "BELOW_MIN", "not_applied"), COUNTED)
     client = nodes.client(kind)
     client.increment("k")
-    assert ORDINARY_KEY.fullmatch(failure(client.increment, "k").idempotency_key)
+    failure(client.increment, "k")
     client.increment("k")
     assert sent(nodes, "sequence", "first_outstanding") == [("1", "1"), ("2", "2"), ("3", "3")]
     assert keys(nodes) == [None] * 3
     assert nodes.registry_calls() == ["register"]
+
+
+def test_a_repeat_gives_a_declined_write_no_second_chance():
+    nodes = Nodes(decided(409, "BELOW_MIN", "not_applied"), COUNTED)
+    client = nodes.client()
+    declined = failure(client.increment, "k", -1, min=0)
+    repeated = failure(client.increment, "k", -1, min=0, idempotency_key=declined.idempotency_key)
+    assert (repeated.code, repeated.outcome, len(nodes.requests)) == ("ANSWER_GONE", "not_applied", 1)
 
 
 def test_unclosed_clients_add_no_registration_and_no_thread(kind):
@@ -145,6 +156,44 @@ def test_an_unresolved_write_is_never_acknowledged(single_attempt):
     assert nodes.requests[-1].headers["Kvonce-Secret"] == nodes.requests[0].headers["Kvonce-Secret"]
 
 
+def test_an_unresolved_write_keeps_only_one_large_response(single_attempt):
+    nodes = Nodes(RESET, LARGE)
+    client = nodes.client()
+    failure(client.increment, "k")
+    for _ in range(2):
+        client.increment("k")
+    assert sent(nodes, "client_id") == [("1",), ("1",), ("2",)]
+
+
+def test_cancellations_of_concurrent_writes_cause_few_registrations():
+    async def respond(request):
+        await asyncio.sleep(0)
+        if request.url.path.endswith("/cancelled"):
+            raise asyncio.CancelledError
+        return registered(str(len(nodes.registry_requests))) if request.url.path.endswith("/register") else COUNTED
+
+    async def work(client):
+        while remaining:
+            with suppress(asyncio.CancelledError):
+                await client.increment("cancelled" if remaining.pop() % 50 == 0 else "k")
+
+    async def main():
+        client = nodes.client(kvonce.AsyncClient)
+        await asyncio.gather(*(work(client) for _ in range(32)))
+
+    nodes, remaining = Nodes(respond, register=[respond]), list(range(2000))
+    asyncio.run(main())
+    assert len(nodes.registry_requests) < 2000 / 7
+
+
+def test_an_invalid_token_does_not_stay_in_memory(elapsed):
+    nodes = Nodes(register=[problem(401, "UNAUTHENTICATED", "refused")])
+    for token in "abc":
+        elapsed[0] += 60
+        failure(nodes.client(token=token).increment, "k")
+    assert len(shared_registration._tables[os.getpid()]._registrations) == 1
+
+
 def test_a_write_that_reached_no_node_needs_no_ticket(single_attempt):
     for nodes in (Nodes(COUNTED, register=[RESET]), Nodes(REFUSED)):
         error = failure(nodes.client().increment, "k")
@@ -223,13 +272,14 @@ def test_a_write_that_may_have_run_never_uses_a_key(script):
     assert sent(nodes, "client_id")[-1] == ("2",)
 
 
-def test_a_full_response_quota_cancels_the_number_before_a_key_is_used():
+def test_a_full_response_quota_cancels_the_number_before_a_key_is_used(caplog):
     nodes = Nodes(problem(507, "ANSWERS_FULL", "refused"), decided(409, "CANCELLED", "not_applied"), COUNTED)
     client = nodes.client()
     client.increment("k")
     client.increment("k")
     expected = [("1", "1", None), ("1", "1", ""), (None, None, None), ("2", "2", None)]
     assert sent(nodes, "sequence", "first_outstanding", "cancel") == expected
+    assert "detail of ANSWERS_FULL" in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -303,14 +353,29 @@ def test_the_last_concurrent_write_acknowledges_a_later_large_response():
     assert nodes.registry_requests[-1].url.params["first_outstanding"] == "3"
 
 
-def test_an_interrupted_acknowledgment_leaves_a_ticket_that_reports_the_write_as_applied():
-    nodes = Nodes(LARGE, keepalive=[KeyboardInterrupt()])
-    client = nodes.client()
+@pytest.mark.parametrize(("compare", "outcome"), [([], "applied"), ([Compare.exists("k", True)], "unknown")])
+def test_an_interrupted_acknowledgment_leaves_a_ticket_with_the_outcome(compare, outcome):
+    nodes = Nodes(ok(succeeded=False, revision=7, ops=[], padding="x" * 4096), keepalive=[KeyboardInterrupt(), ok()])
+    write = partial(nodes.client().txn, compare=compare, then=[Op.delete("k")])
     with pytest.raises(KeyboardInterrupt) as interrupted:
-        client.increment("k")
-    error = failure(client.increment, "k", idempotency_key=kvonce.idempotency_key_of(interrupted.value))
-    assert (type(error), error.outcome) == (kvonce.ResultUnavailableError, "applied")
-    assert len(nodes.requests) == 1
+        write()
+    repeated = failure(write, idempotency_key=kvonce.idempotency_key_of(interrupted.value))
+    assert (interrupted.value.outcome, repeated.outcome, len(nodes.requests)) == (outcome, outcome, 1)
+
+
+def test_an_acknowledgment_overtakes_the_clients_queue():
+    async def main():
+        def fill_queue(_):
+            stuck.extend(asyncio.create_task(client.get("k")) for _ in range(64))
+            return asyncio.sleep(0, LARGE)
+
+        nodes.scripts[None] = [fill_queue, frozen]
+        client = nodes.client(kvonce.AsyncClient)
+        await client.increment("k")
+
+    nodes, stuck = Nodes(), []
+    asyncio.run(main())
+    assert nodes.registry_calls() == ["register", "keepalive"]
 
 
 def test_a_write_that_is_cancelled_while_registering_was_not_applied(clock):

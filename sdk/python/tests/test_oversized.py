@@ -24,6 +24,7 @@ def test_an_oversized_request_is_not_sent(call):
     with nodes.client(timeout=1) as client, pytest.raises(kvonce.KvonceError) as caught:
         call(client)
     assert (caught.value.code, caught.value.outcome, nodes.requests) == ("REQUEST_TOO_LARGE", "not_applied", [])
+    assert nodes.registry_calls() == []
 
 
 def test_an_oversized_message_does_not_halt_its_batch():

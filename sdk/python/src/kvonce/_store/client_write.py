@@ -19,8 +19,9 @@ from .._errors import KvonceError, Outcome, OutcomeUnknownError, UnavailableErro
 from .._lifetime import FORKED, now
 from .cluster import Cluster, History, Request
 from .fallback_log import fallback_log
-from .flow import Flow
+from .flow import Flow, Sleep
 from .identity import Identity, Position, is_over, random_hex, review, typed
+from .request_size import check_size
 from .shared_registration import current_registration
 from .ticket import VOID_TICKET, Ticket, parse_ticket, resembles_ticket
 
@@ -99,9 +100,9 @@ class _Repeat(Generic[T]):
 
     def run(self, timeout: float) -> Flow[T]:
         ticket = parse_ticket(self._ticket)
-        if ticket.is_acknowledged:
-            gone = KvonceError("the write was applied, but its response is gone", "ANSWER_GONE", "applied")
-            raise _without_response(gone, self._conditional)
+        if outcome := ticket.recorded_outcome():
+            gone = KvonceError("the write has finished, and its response is gone", "ANSWER_GONE", outcome)
+            raise self._explain(gone)
         position = Position(ticket.sequence, ticket.first_outstanding)
         attempts = _Attempts(ticket.identity, self._write, ticket.salt, lambda: position)
         try:
@@ -137,7 +138,8 @@ class _NewWrite(Generic[T]):
         self._pid = os.getpid()
         self._deadline = 0.0
         self._registration = current_registration(cluster.scope)
-        self._sequence = 0  # while the write has a number under which it may have been applied
+        self._sequence = 0  # while the write has a number under which it may have run
+        self._applied: bool | None = None  # once the log has decided it
 
     def key(self) -> str:
         if self._pid != os.getpid():
@@ -145,11 +147,11 @@ class _NewWrite(Generic[T]):
         identity = self._registration.identity
         if not (identity and self._sequence):
             return self._salt
-        is_acknowledging = self.outcome == "applied"
-        first_outstanding = self._sequence + 1 if is_acknowledging else self._registration.first_outstanding()
-        return str(Ticket(identity, self._sequence, first_outstanding, self._salt))
+        ticket = Ticket(identity, self._sequence, self._registration.first_outstanding(), self._salt)
+        return str(ticket if self._applied is None else ticket.acknowledged(applied=self._applied))
 
     def run(self, timeout: float) -> Flow[T]:
+        check_size(self._write.target, self._write.body, "not_applied")  # before it registers
         self._deadline = time.monotonic() + timeout
         while True:
             try:
@@ -172,11 +174,12 @@ class _NewWrite(Generic[T]):
         try:
             result = yield from attempts.run(self._cluster, self._remaining())
         except KvonceError as error:
-            raise self._judge(error, attempts.history.maybe_applied) from error.__cause__
+            raise self._judge(error, attempts) from error.__cause__
         except BaseException:
             self._leave_unresolved()
             raise
-        self.outcome = "applied"
+        self._applied = True
+        self.outcome = "unknown" if self._conditional else "applied"
         if registration.settle_success(self._sequence, sent, attempts.response_bytes):
             yield from self._acknowledge(registration.identity)
         return result
@@ -191,14 +194,13 @@ class _NewWrite(Generic[T]):
             self._sequence, self.outcome = sequence, "unknown"
         return Position(self._sequence, self._registration.first_outstanding())
 
-    def _judge(self, error: KvonceError, maybe_applied_earlier: bool) -> Exception:
+    def _judge(self, error: KvonceError, attempts: "_Attempts[T]") -> Exception:
         """Update the registration after a failure, and return the exception to raise."""
+        maybe_applied_earlier = attempts.history.maybe_applied
         if _ends_registration(error):
             self._registration.retire()
         if error.outcome == "not_applied":
-            self._registration.settle(self._sequence)
-            self._drop_number()
-            return _NotTakenError(error.message) if error.code in _NEVER_RUNS else error
+            return self._judge_not_applied(error, attempts)
         if error.code in _NOT_OURS and not maybe_applied_earlier:
             self._drop_number()
             return _NotTakenError(error.message)
@@ -208,6 +210,17 @@ class _NewWrite(Generic[T]):
         if not maybe_applied_earlier:
             return _unknown(error, "another copy of this process may have used the write's sequence number")
         return _without_response(error, self._conditional)
+
+    def _judge_not_applied(self, error: KvonceError, attempts: "_Attempts[T]") -> Exception:
+        self._registration.settle(self._sequence)
+        if error.code in _NEVER_RUNS:
+            self._drop_number()
+            return _NotTakenError(attempts.full_quota or error.message)
+        if attempts.history.rejected:
+            self._applied = False  # a repeat must not give a declined write a second chance
+        else:
+            self._drop_number()
+        return error
 
     def _drop_number(self) -> None:
         self._sequence, self.outcome = 0, "not_applied"
@@ -223,7 +236,8 @@ class _NewWrite(Generic[T]):
 
         with suppress(KvonceError):  # the response then lasts until the next write, or the TTL
             timeout = min(self._remaining(), _ACKNOWLEDGMENT_TIMEOUT)
-            yield from self._cluster.call(identity.own_request("keepalive", stamp, protected=False), timeout)
+            yield from self._cluster.call(identity.own_request("keepalive", stamp, protected=True), timeout)
+        yield Sleep(0)  # a cancellation that was deferred must arrive here, to get the write's ticket
 
     def _send_keyed(self) -> Flow[T]:
         self._check_process()
@@ -248,8 +262,8 @@ class _Attempts(Generic[T]):
 
     def __init__(self, identity: Identity, write: Request[T], salt: str, position: Callable[[], Position]) -> None:
         self.response_bytes = 0
+        self.full_quota = ""  # the error that made it cancel the write
         self._write, self._position = write, position
-        self._cancels = False
         self._request = identity.write_request(replace(write, parse=self._parse), salt, self._next_position)
         self._request.review = self._review
         self.history = History(self._request)
@@ -258,7 +272,7 @@ class _Attempts(Generic[T]):
         return cluster.call(self._request, timeout, self.history)
 
     def _next_position(self) -> Position:
-        return self._position()._replace(cancels=self._cancels)
+        return self._position()._replace(cancels=bool(self.full_quota))
 
     def _parse(self, response: httpx.Response) -> T:
         self.response_bytes = len(response.content)
@@ -268,7 +282,7 @@ class _Attempts(Generic[T]):
         if problem.code == "WRONG_CLUSTER":
             problem.status = 410  # final, because the endpoints may now belong to a new cluster
         if problem.code == "ANSWERS_FULL":
-            self._cancels = True  # an unresolved write can keep the quota full for a whole TTL
+            self.full_quota = problem.message  # an unresolved write can keep it full for a whole TTL
         return review(problem, response)
 
 

@@ -145,10 +145,10 @@ class Write:
             raise invalid("an ephemeral key needs a session")
         body = encode_txn(compare, then, otherwise)
         if self.idempotency_key is None and all(map(is_get, operations)):
-            return self._read_txn(body)
+            return self._read_txn(body, conditional=bool(compare))
         return self._send("POST", "/v1/txn", parse_txn, body, conditional=bool(compare))
 
-    def _read_txn(self, body: bytes) -> Flow[TxnResult]:
+    def _read_txn(self, body: bytes, *, conditional: bool) -> Flow[TxnResult]:
         """Send a transaction that changes nothing, and that the cluster therefore need not remember."""
         self.cluster.check_open()
         timeout = self.cluster.timeout_or_default(self.timeout)
@@ -160,7 +160,7 @@ class Write:
             if error.code != "IDEMPOTENCY_KEY_REQUIRED":  # from a node of 0.11.0
                 raise
         write = Request("write", "POST", "/v1/txn", parse_txn, body)
-        return (yield from send_write(self.cluster, write, None, deadline - time.monotonic(), conditional=True))
+        return (yield from send_write(self.cluster, write, None, deadline - time.monotonic(), conditional=conditional))
 
     def _send(
         self,

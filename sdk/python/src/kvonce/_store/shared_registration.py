@@ -21,9 +21,12 @@ from .sequences import Sequences
 # An unresolved write is never acknowledged, so the cluster keeps all later responses too. This
 # bounds both those responses and the rate of new registrations.
 _WRITES_AFTER_UNRESOLVED = 64
+# Each concurrent write asks for the next registration, which must stay a small part of the requests.
+_MORE_PER_CONCURRENT_WRITE = 8
 # The cluster keeps a process's last response until the registration expires. Larger ones are worth
 # a request of their own, because short processes would otherwise fill the quota for responses.
 _LARGE_RESPONSE_BYTES = 4096
+_UNREGISTERED_IDLE_LIMIT = 60.0  # otherwise each invalid token would stay in the table
 _REJECTION_PAUSE = 1.0  # without it, a full registry would cost each write a second commit
 
 
@@ -43,7 +46,7 @@ class SharedRegistration:
         self._last_sequence = math.inf
         self._large_responses: set[int] = set()
         self._used_at = now()
-        self._idle_limit = math.inf
+        self._idle_limit = _UNREGISTERED_IDLE_LIMIT
 
     def is_usable(self) -> bool:
         with self._mutex:
@@ -92,6 +95,8 @@ class SharedRegistration:
             self._used_at = max(self._used_at, sent)
             if response_bytes > _LARGE_RESPONSE_BYTES:
                 self._large_responses.add(sequence)
+                if self._last_sequence < math.inf:  # an unresolved write would keep further ones too
+                    self.retire()
             first_outstanding = self._sequences.first_outstanding()
             freed = {large for large in self._large_responses if large < first_outstanding}
             self._large_responses -= freed
@@ -99,7 +104,9 @@ class SharedRegistration:
 
     def note_unresolved(self) -> None:
         with self._mutex:
-            self._last_sequence = min(self._last_sequence, self._sequences.next - 1 + _WRITES_AFTER_UNRESOLVED)
+            concurrent_writes = self._sequences.outstanding() - 1
+            further_writes = _WRITES_AFTER_UNRESOLVED + _MORE_PER_CONCURRENT_WRITE * concurrent_writes
+            self._last_sequence = min(self._last_sequence, self._sequences.next - 1 + further_writes)
 
     def retire(self) -> None:
         with self._mutex:

@@ -1,9 +1,9 @@
 """The text with which any process can repeat a sequenced write. All SDKs use the same format."""
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from .._errors import OutcomeUnknownError
+from .._errors import Outcome, OutcomeUnknownError
 from .identity import Identity
 
 # The character outside ASCII makes the clients and nodes of 0.11.0 reject a ticket, instead of
@@ -29,10 +29,17 @@ class Ticket:
         cluster_id, client_id, secret = self.identity.cluster_id, self.identity.client_id, self.identity.secret
         return f"{_PREFIX}{cluster_id}.{client_id}.{self.sequence}.{self.first_outstanding}.{self.salt}.{secret}"
 
-    @property
-    def is_acknowledged(self) -> bool:
-        """Report whether the write was applied, and its call was interrupted while acknowledging it."""
-        return self.first_outstanding > self.sequence
+    def acknowledged(self, *, applied: bool) -> "Ticket":
+        """Return the ticket for a write whose outcome is known, and whose response the cluster may discard.
+
+        It records the outcome as a first outstanding number that no request can have.
+        """
+        return replace(self, first_outstanding=self.sequence + 1 if applied else 0)
+
+    def recorded_outcome(self) -> Outcome | None:
+        if self.first_outstanding == 0:
+            return "not_applied"
+        return "applied" if self.first_outstanding > self.sequence else None
 
 
 def resembles_ticket(key: object) -> bool:

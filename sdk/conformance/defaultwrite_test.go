@@ -91,17 +91,16 @@ func testLostRegistrationResponses(e *env) {
 	}
 }
 
-// A write that will never be applied needs no ticket. A repeat with its error's key is a new write.
+// The cluster discards the response of a declined write, but a repeat must not run that write again.
 func testRejectedDefaultWrite(e *env) {
 	c, p := e.proxied()
 	debit := e.addOne().with(object{"by": "-5", "min": "0"})
 	got := c.perform(debit).failsWith(failure{Code: "BELOW_MIN", Outcome: "not_applied"})
 	c.put(e.key("counter"), "100").succeeds()
 	require.Equal(e, "2", p.last(keyRoute).parameter("first_outstanding"), "a failed write is acknowledged too")
-	for range 2 {
-		c.perform(debit, withKey(got.IdempotencyKey)).returns("95")
-	}
-	require.Equal(e, []string{got.IdempotencyKey}, p.keyed())
+	c.perform(debit, withKey(got.IdempotencyKey)).failsWith(failure{Code: "ANSWER_GONE", Outcome: "not_applied"})
+	require.Equal(e, "100", e.value(e.key("counter")))
+	require.Empty(e, p.keyed())
 }
 
 // Nothing renews the shared registration, so an ephemeral key would disappear without notice.

@@ -109,16 +109,40 @@ timedTest("a fallback is not sent just before its deadline", async () => {
   assert.deepEqual(to("keyed"), []);
 });
 
-for (const [numbered, expected] of [
-  [decided(409, "BELOW_MIN", "not_applied"), "KvonceError BELOW_MIN not_applied"],
-  [decided(413, "ANSWER_TOO_LARGE", "not_applied"), "KvonceError ANSWER_TOO_LARGE not_applied"],
-  [connectionRefused, "UnavailableError UNAVAILABLE not_applied"],
+timedTest("a repeat gives a declined write no second chance", async () => {
+  const { client, kinds } = fakeCluster({ numbered: inTurn(decided(409, "BELOW_MIN", "not_applied"), applied) });
+  const { idempotencyKey } = await failure(client.increment("k"));
+  const repeated = await failure(client.increment("k", { idempotencyKey }));
+  assert.deepEqual([repeated.code, repeated.outcome], ["ANSWER_GONE", "not_applied"]);
+  assert.deepEqual(kinds(), ["register", "numbered"]);
+});
+
+timedTest("an unresolved write keeps only one large response", async () => {
+  const { client, numbers } = fakeCluster({ numbered: inTurn(problem(403, "NOT_ALLOWED", "refused"), large) });
+  await failure(client.increment("k"));
+  for (let i = 0; i < 2; i++) await client.increment("k");
+  assert.deepEqual(numbers(), ["1.1.1", "1.2.1", "2.1.1"]);
+});
+
+timedTest("a registration takes 8 more writes for each that was concurrent with an unresolved one", async () => {
+  const denied = after(10, problem(403, "NOT_ALLOWED", "refused"));
+  const { client, respond, numbers } = fakeCluster({ numbered: inTurn(denied, after(20, applied)) });
+  await Promise.allSettled([client.increment("k"), client.increment("k")]);
+  respond.numbered = applied;
+  for (let i = 0; i <= 64 + 8; i++) await client.increment("k");
+  assert.deepEqual(numbers().slice(-2), ["1.74.1", "2.1.1"]);
+});
+
+for (const [numbered, expected, key] of [
+  [decided(409, "BELOW_MIN", "not_applied"), "KvonceError BELOW_MIN not_applied", TICKET],
+  [decided(413, "ANSWER_TOO_LARGE", "not_applied"), "KvonceError ANSWER_TOO_LARGE not_applied", TICKET],
+  [connectionRefused, "UnavailableError UNAVAILABLE not_applied", ORDINARY_KEY],
 ]) {
-  timedTest(`${expected} settles the number, and has an ordinary key`, async () => {
+  timedTest(`${expected} settles the number`, async () => {
     const { client, respond, to, numbers } = fakeCluster({ numbered });
     const error = await failure(client.increment("k"));
     assert.equal(summary(error), expected);
-    assert.match(error.idempotencyKey, ORDINARY_KEY);
+    assert.match(error.idempotencyKey, key);
     respond.numbered = applied;
     await client.increment("k");
     assert.deepEqual([numbers().at(-1), to("keyed")], ["1.2.2", []]);

@@ -21,7 +21,7 @@ export class NewWrite<T> {
   readonly #write: ClientWrite<T>;
   readonly #limits: Limits;
   readonly #deadline: number;
-  /** Also the idempotency key of a fallback, and of an error whose write will never be applied. */
+  /** Also the idempotency key of a fallback, and of an error whose write was never sent. */
   readonly #salt = randomHex();
 
   /** The timeout starts now, although `run` may be called later. */

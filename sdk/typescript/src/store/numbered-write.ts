@@ -10,7 +10,7 @@ import { type Instant, now } from "./lifetime.js";
 import type { Limits, Reply } from "./request.js";
 import { asKvonceError, type Position, SequencedRequest } from "./sequenced-request.js";
 import type { SharedRegistration } from "./shared-registration.js";
-import { formatTicket } from "./ticket.js";
+import { formatTicket, RECORDS_NOT_APPLIED } from "./ticket.js";
 import type { Transport } from "./transport.js";
 
 /** A larger response is acknowledged at once, because the process may never write again. */
@@ -108,11 +108,12 @@ export class NumberedWrite<T> {
     if (ENDS_REGISTRATION.includes(error.code)) this.#registration.retire();
     if (error.outcome === "not_applied") this.#settleResolved();
     if (this.#wasRejectedByRegistry(error)) return { kind: "rejected", cause: this.#request.causeOf(error) };
-    if (error.outcome === "not_applied") throw withKey(error, "not_applied", this.#salt);
     if (!this.#request.maybeSent) {
       this.#registration.settle(this.#sequence);
       throw withKey(error, "not_applied", this.#salt);
     }
+    // A repeat must not give a declined write a second chance.
+    if (error.outcome === "not_applied") throw withKey(error, "not_applied", this.#ticket(RECORDS_NOT_APPLIED));
     this.#registration.noteUnresolved();
     throw this.#withTicket(error);
   }
@@ -122,10 +123,13 @@ export class NumberedWrite<T> {
     return ATTEMPT_FAILURES.includes(code) && !this.#request.maybeAppliedEarlier;
   }
 
+  #ticket(firstOutstanding: bigint): string {
+    const { identity } = this.#registration;
+    return formatTicket({ identity, sequence: BigInt(this.#sequence), firstOutstanding, salt: this.#salt });
+  }
+
   #withTicket(error: KvonceError): KvonceError {
-    const { identity, numbers } = this.#registration;
-    const position = { sequence: BigInt(this.#sequence), firstOutstanding: BigInt(numbers.firstOutstanding) };
-    const ticket = formatTicket({ identity, ...position, salt: this.#salt });
+    const ticket = this.#ticket(BigInt(this.#registration.numbers.firstOutstanding));
     if (error.outcome !== "applied") return withKey(error, error.outcome, ticket);
     if (this.#request.maybeAppliedEarlier) return withoutResponse(error, this.#write, ticket);
     // A tombstone has no salts, so the applied write may be that of a snapshot's other copy.

@@ -2,11 +2,11 @@
 // would run a write again that had been declined, and it acknowledges nothing, so it can be
 // repeated.
 
-import { errorFor, KvonceError } from "../core/errors.js";
+import { errorFor, KvonceError, type Outcome } from "../core/errors.js";
 import { type ClientWrite, DefaultRequest, unknowable, withKey, withoutResponse } from "./default-request.js";
 import type { Limits } from "./request.js";
 import { SequencedRequest } from "./sequenced-request.js";
-import { formatTicket, type Ticket } from "./ticket.js";
+import { formatTicket, recordedOutcome, type Ticket } from "./ticket.js";
 import type { Transport } from "./transport.js";
 
 const FORGOTTEN = "the write may have been applied, and no repeat can tell more";
@@ -26,15 +26,14 @@ export async function repeatWrite<T>(
   limits: Limits,
 ): Promise<T> {
   const request = new DefaultRequest(new SequencedRequest(ticket.identity, ticket.salt, () => ticket));
-  const wasAcknowledged = ticket.firstOutstanding > ticket.sequence;
-  const result = wasAcknowledged ? responseGone() : await request.send(transport, write, limits);
+  const outcome = recordedOutcome(ticket);
+  const result = outcome ? responseGone(outcome) : await request.send(transport, write, limits);
   if (result instanceof KvonceError) throw repeatError(result, write, formatTicket(ticket));
   return result.value;
 }
 
-/** Python issues such a ticket if a call is cancelled while it acknowledges its own response. */
-function responseGone(): KvonceError {
-  return errorFor("the write's response is no longer stored", { code: "ANSWER_GONE", outcome: "applied" });
+function responseGone(outcome: Outcome): KvonceError {
+  return errorFor("the write's response is no longer stored", { code: "ANSWER_GONE", outcome });
 }
 
 function repeatError(error: KvonceError, write: ClientWrite<unknown>, ticket: string): KvonceError {

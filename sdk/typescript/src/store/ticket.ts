@@ -1,7 +1,7 @@
 // A ticket is the idempotency key in the error of a default write. It has all that any process
 // needs to send that write's sequence number again. Every SDK uses the same format.
 
-import { OutcomeUnknownError } from "../core/errors.js";
+import { type Outcome, OutcomeUnknownError } from "../core/errors.js";
 import { Identity } from "./identity.js";
 
 /** The dot is not ASCII, so older clients and nodes do not take a ticket for a new key. */
@@ -21,6 +21,17 @@ export interface Ticket {
 
 export function formatTicket({ identity, sequence, firstOutstanding, salt }: Ticket): string {
   return PREFIX + [identity.clusterId, identity.clientId, sequence, firstOutstanding, salt, identity.secret].join(".");
+}
+
+/**
+ * The ticket of an acknowledged write records its outcome, as a first outstanding number that no
+ * request can have. Only Python issues one for an applied write, if its call is cancelled meanwhile.
+ */
+export const RECORDS_NOT_APPLIED = 0n;
+
+export function recordedOutcome({ sequence, firstOutstanding }: Ticket): Outcome | undefined {
+  if (firstOutstanding === RECORDS_NOT_APPLIED) return "not_applied";
+  return firstOutstanding > sequence ? "applied" : undefined;
 }
 
 export function looksLikeTicket(key: unknown): key is string {

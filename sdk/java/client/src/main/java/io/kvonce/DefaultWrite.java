@@ -51,7 +51,7 @@ final class DefaultWrite<T> {
             write.request(Request.Kind.WRITE).checkSize(); // Such a write needs no registration to fail.
             return sendWithCurrentRegistration();
         } catch (KvonceException e) {
-            // Without a ticket, the write was not applied, so a repeat can use a new key.
+            // Without a ticket, the write never ran, so a repeat can use a new key.
             throw e.idempotencyKey == null ? e.withIdempotencyKey(salt) : e;
         }
     }
@@ -154,7 +154,11 @@ final class DefaultWrite<T> {
             registration.leaveUnresolved();
         }
         if (registryCannotTake(call, reviewed)) {
-            return fallBack(describe(reviewed));
+            return fallBack(describe(call.causeOf(reviewed)));
+        }
+        if (reviewed.outcome() == Outcome.NOT_APPLIED && call.wasRejectedByLog()) {
+            // A repeat must not give a declined write a second chance.
+            throw reviewed.withIdempotencyKey(Ticket.ofDeclined(registration.identity(), sequence, salt).text());
         }
         if (reviewed.outcome() == Outcome.NOT_APPLIED) {
             throw reviewed;

@@ -35,8 +35,8 @@ final class History<T> {
     boolean rejected;
     /** Whether the cluster's log decided that error. */
     boolean rejectedByLog;
-    /** Whether an attempt found no space for its response. */
-    boolean metFullResponseQuota;
+    /** The error of an attempt that found no space for its response, or null. */
+    @Nullable KvonceException fullResponseQuota;
 
     private final Request<T> request;
     private final Map<String, String> failures = new LinkedHashMap<>();
@@ -65,7 +65,9 @@ final class History<T> {
         if (request.kind == Request.Kind.SEQUENCED) {
             error = keepIfDecided(error, response);
         }
-        metFullResponseQuota |= error.is("ANSWERS_FULL");
+        if (error.is("ANSWERS_FULL")) {
+            fullResponseQuota = error;
+        }
         if (isTemporary(error)) {
             problem = error;
             // A failover takes tens of milliseconds, so Retry-After only sets where the backoff ends.

@@ -1,5 +1,7 @@
 package io.kvonce;
 
+import java.util.Optional;
+
 /**
  * Sends a write again with the sequence number in its ticket. It never falls back to an idempotency
  * key: a write that the cluster has declined would then get a second chance.
@@ -16,9 +18,10 @@ final class Repeat {
     }
 
     private static <T> T send(Cluster cluster, Write<T> write, Ticket ticket, long timeoutMillis) {
-        if (ticket.isAcknowledged()) {
+        Optional<Outcome> outcome = ticket.recordedOutcome();
+        if (outcome.isPresent()) {
             String text = "the write has finished, but its response is no longer stored";
-            throw new KvonceException("ANSWER_GONE", Outcome.APPLIED, Action.RETRY, text, null);
+            throw new KvonceException("ANSWER_GONE", outcome.get(), Action.RETRY, text, null);
         }
         SequencedCall<T> call = new SequencedCall<>(
                 ticket.identity(), write, ticket.salt(), ticket::sequence, ticket::firstOutstanding);

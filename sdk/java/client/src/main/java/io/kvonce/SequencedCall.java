@@ -45,7 +45,7 @@ final class SequencedCall<T> {
      */
     T sendWithoutWaiting(Cluster cluster, long timeoutMillis) {
         request.endsInAnotherCluster = true;
-        request.stamp = () -> parameters(history.metFullResponseQuota);
+        request.stamp = () -> parameters(history.fullResponseQuota != null);
         return request.call(cluster, timeoutMillis, history);
     }
 
@@ -53,6 +53,12 @@ final class SequencedCall<T> {
     T cancel(Cluster cluster, long timeoutMillis) {
         request.stamp = () -> parameters(true);
         return request.call(cluster, timeoutMillis, history);
+    }
+
+    /** Returns why the call failed. Its own cancellation is only the result of a full quota. */
+    KvonceException causeOf(KvonceException error) {
+        KvonceException fullQuota = history.fullResponseQuota;
+        return error.is("CANCELLED") && fullQuota != null ? fullQuota : error;
     }
 
     /** Returns whether an attempt without a definite response may have reached the cluster. */

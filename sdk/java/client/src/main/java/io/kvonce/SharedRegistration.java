@@ -16,6 +16,8 @@ final class SharedRegistration {
     private static final long REJECTED_MILLIS = 1000;
     /** An unresolved write keeps all later responses in the cluster, so only this many may follow it. */
     private static final int WRITES_AFTER_UNRESOLVED = 64;
+    /** Each concurrent write asks for the next registration, which must stay a small part of the requests. */
+    private static final int MORE_PER_CONCURRENT_WRITE = 8;
     private static final int LARGE_RESPONSE_BYTES = 4096;
 
     final String secret = Bytes.hexToken();
@@ -79,6 +81,9 @@ final class SharedRegistration {
     synchronized boolean settleApplied(long sequence, int responseBytes) {
         if (responseBytes > LARGE_RESPONSE_BYTES) {
             largeResponses.add(sequence);
+            if (lastSequence < Long.MAX_VALUE) { // An unresolved write would keep further ones too.
+                retire();
+            }
         }
         noteActivity(numbers.settle(sequence));
         return forgetSettledResponses();
@@ -96,7 +101,9 @@ final class SharedRegistration {
     /** Leaves a write outstanding, so that the cluster keeps its response for a repeat. */
     synchronized void leaveUnresolved() {
         long lastAssigned = numbers.next() - 1;
-        lastSequence = Math.min(lastSequence, lastAssigned + WRITES_AFTER_UNRESOLVED);
+        long concurrentWrites = numbers.outstanding().size() - 1;
+        long furtherWrites = WRITES_AFTER_UNRESOLVED + MORE_PER_CONCURRENT_WRITE * concurrentWrites;
+        lastSequence = Math.min(lastSequence, lastAssigned + furtherWrites);
     }
 
     synchronized void retire() {

@@ -1,5 +1,6 @@
 package io.kvonce;
 
+import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -44,9 +45,17 @@ record Ticket(Identity identity, long sequence, long firstOutstanding, String sa
         return KvonceException.unknown("INVALID_ARGUMENT", text, null);
     }
 
-    /** Returns whether the write was applied, and its response was then acknowledged. */
-    boolean isAcknowledged() {
-        return firstOutstanding > sequence;
+    /** Returns the ticket for a write that the cluster has declined, and whose response it may discard. */
+    static Ticket ofDeclined(Identity identity, long sequence, String salt) {
+        return new Ticket(identity, sequence, 0, salt);
+    }
+
+    /** The ticket of an acknowledged write records its outcome, as a number that no request can have. */
+    Optional<Outcome> recordedOutcome() {
+        if (firstOutstanding == 0) {
+            return Optional.of(Outcome.NOT_APPLIED);
+        }
+        return firstOutstanding > sequence ? Optional.of(Outcome.APPLIED) : Optional.empty();
     }
 
     String text() {

@@ -48,12 +48,23 @@ class DefaultWriteTest extends WithScriptedNode {
     }
 
     @Test
-    void declinedWriteIsSettledAndHasAnOrdinaryKey() {
+    void declinedWriteIsSettledAndGetsNoSecondChance() {
         node.replyToNumbered(decision(409, "BELOW_MIN", "not_applied"), APPLIED);
         KvonceException error = failsWith("BELOW_MIN", Outcome.NOT_APPLIED, () -> client.increment("n", -1));
-        assertEquals(node.last().get("salt"), error.idempotencyKey());
+        Client repeat = client.withIdempotencyKey(error.idempotencyKey());
+        failsWith("ANSWER_GONE", Outcome.NOT_APPLIED, () -> repeat.increment("n", -1));
         client.put("k", "v");
         assertEquals("1.2.2", node.last().numbers());
+    }
+
+    @Test
+    void unresolvedWriteKeepsOnlyOneLargeResponse() {
+        node.replyToNumbered(problem(403, "NOT_ALLOWED", "refused"), LARGE);
+        failsWith("NOT_ALLOWED", Outcome.REFUSED, () -> client.increment("n", 1));
+        client.increment("n", 1);
+        client.increment("n", 1);
+        List<String> numbers = node.matching("&sequence=").stream().map(Received::numbers).toList();
+        assertEquals(List.of("1.1.1", "1.2.1", "2.1.1"), numbers);
     }
 
     @Test

@@ -226,6 +226,20 @@ class SharedRegistrationTest extends WithScriptedNode {
     }
 
     @Test
+    void eachWriteThatIsConcurrentWithAnUnresolvedOneAllowsEightMore() {
+        SharedRegistration registration = new SharedRegistration();
+        registration.accept(new Identity.Terms(new Identity("ab", "1", "cd"), 300_000, 1024), Moment.now());
+        registration.assign(Moment.now());
+        registration.assign(Moment.now());
+        registration.leaveUnresolved();
+        int furtherWrites = 0;
+        while (registration.assign(Moment.now()).isPresent()) {
+            furtherWrites++;
+        }
+        assertEquals(64 + 8, furtherWrites);
+    }
+
+    @Test
     void unresolvedWriteIsNeverAcknowledgedAndOnly64FollowIt() {
         node.replyToNumbered(DENIED, APPLIED);
         Checks.failsWith("PERMISSION_DENIED", () -> client.put("k", "v"));

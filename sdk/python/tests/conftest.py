@@ -7,9 +7,9 @@ import kvonce
 import pytest
 from kvonce._inbox import lease as _lease
 from kvonce._inbox import once as _once
-from kvonce._store import client_write as _client_write
 from kvonce._store import cluster as _cluster
 from kvonce._store import kv as _kv
+from kvonce._store import new_write as _new_write
 from kvonce._store import pool as _pool
 from kvonce._store import recent as _recent
 from kvonce._store import runner as _runner
@@ -34,7 +34,7 @@ def patient_attempts(request, monkeypatch):
 def unregistered_process(monkeypatch):
     """The tests' scripted clusters have the same endpoints, so they would share a registration."""
     monkeypatch.setattr(_shared_registration, "_tables", {})
-    monkeypatch.setattr(_client_write, "fallback_log", FallbackLog())
+    monkeypatch.setattr(_new_write, "fallback_log", FallbackLog())
 
 
 @pytest.fixture
@@ -98,7 +98,7 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch):
     clock = Clock()
-    for module in (_client_write, _cluster, _kv, _lease, _once, _pool, _recent, _runner):
+    for module in (_cluster, _kv, _lease, _new_write, _once, _pool, _recent, _runner):
         monkeypatch.setattr(module, "time", clock)
     # An attempt's thread runs in real time, in which a stalled machine must not make it slow.
     monkeypatch.setattr(_runner, "_wait_for_first", lambda attempts, _: wait(attempts, 120, FIRST_COMPLETED))

@@ -14,7 +14,7 @@ import httpx
 import kvonce
 import pytest
 from kvonce import Compare, Op, _lifetime
-from kvonce._store import client_write, shared_registration
+from kvonce._store import new_write, shared_registration
 from support import BUSY, CLUSTER_ID, DECIDED, REFUSED, RESET, URLS, Nodes, frozen, ok, problem, registered
 
 TICKET = f"kvonce-write·{CLUSTER_ID}.7.3.2.{'5a' * 16}.{'c3' * 16}"
@@ -46,7 +46,7 @@ def failure(call, *args, **options):
 def elapsed(monkeypatch):
     """The seconds that have passed on the monotonic clock and on the wall clock."""
     clocks = [0, 0]
-    for module in (_lifetime, shared_registration, client_write):
+    for module in (_lifetime, shared_registration, new_write):
         monkeypatch.setattr(module, "now", lambda: tuple(clocks))
     return clocks
 

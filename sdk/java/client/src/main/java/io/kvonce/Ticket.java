@@ -12,7 +12,7 @@ record Ticket(Identity identity, long sequence, long firstOutstanding, String sa
     // The middle dot is not ASCII, so a client or node that knows no tickets rejects the text instead
     // of running the write again under a new key.
     private static final String PREFIX = "kvonce-write\u00b7";
-    // The second form finds a ticket whose middle dot was escaped or replaced on its way.
+    // The second form finds a ticket whose middle dot was escaped or replaced by an encoding.
     private static final Pattern TRACE = Pattern.compile("kvonce-write(\u00b7|.{0,8}[0-9a-f]{32}\\.)");
     private static final Pattern FORM = Pattern.compile(PREFIX
             + "(?<cluster>[0-9a-f]{32})\\.(?<client>\\d{1,19})\\.(?<sequence>\\d{1,19})\\.(?<first>\\d{1,19})"

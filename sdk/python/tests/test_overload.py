@@ -213,7 +213,7 @@ def test_a_call_ends_if_a_slow_attempt_makes_the_last_endpoint_unusable(clock):
     nodes = Nodes(after(4, httpx.Response(413, text="too large for the proxy")), BUSY)
     client = kvonce.AsyncClient(URLS[0], transport=httpx.MockTransport(nodes))
     with pytest.raises(kvonce.OutcomeUnknownError):
-        clock.run(asyncio.wait_for(client.increment("n"), 5))
+        clock.run(asyncio.wait_for(client.increment("n", idempotency_key="k"), 5))
 
 
 def test_a_finalizer_can_write_while_the_interpreter_exits():

@@ -110,7 +110,11 @@ class AsyncRunner:
         if isinstance(step, Collect):
             await asyncio.wait(step.attempts, timeout=step.timeout, return_when=asyncio.FIRST_COMPLETED)
             return None
-        return await (self._send(step) if step.patience is None else self._send_in_background(step, step.patience))
+        if step.patience is None:
+            return await self._send(step)
+        if step.likely_quick:
+            return await self._send(replace(step, timeout=step.patience))
+        return await self._send_in_background(step, step.patience)
 
     def _spawn(self, step: Spawn) -> None:
         tasks, limit = (self._awaited, MAX_AWAITED) if step.awaited else (self._spawned, MAX_SPAWNED)

@@ -32,7 +32,8 @@ class Attempts(Generic[T]):
         return cluster.call(self._request, timeout, self.history)
 
     def _next_position(self) -> Position:
-        return self._position()._replace(cancels=bool(self.full_quota))
+        position = self._position()
+        return position._replace(cancels=True) if self.full_quota else position
 
     def _parse(self, response: httpx.Response) -> T:
         self.response_bytes = len(response.content)

@@ -51,8 +51,8 @@ class Send:
     """Make one HTTP attempt. The reply is an httpx.Response with its body, or a Failure.
 
     An attempt that outlasts its `patience`, or one of the `earlier` attempts, is reported as a
-    Failure. It stays in flight unless it is still connecting. If it is `likely_quick`, the blocking
-    runner ends it instead, because the handover to a thread would add to every write's CPU time.
+    Failure. It stays in flight unless it is still connecting. If it is `likely_quick`, the runner
+    ends it instead, because the handover to a thread or task would add to every write's CPU time.
     """
 
     request: httpx.Request

@@ -79,10 +79,11 @@ class Exchange:
         if event == "connection.connect_tcp.complete" and time.monotonic() >= self._deadline:
             # A blocking DNS lookup has used up the attempt's time, and would do so again in a retry.
             self._deadline = min(time.monotonic() + self._step.timeout, self._step.call_deadline)
+        if not event.endswith(".started"):
+            return
         # httpx applies a timeout to each phase separately, so give each only the time that is left.
         self.timeouts.update(dict.fromkeys(self.timeouts, self.remaining()))
-        if event.endswith(".started"):
-            self._progress.connecting = event.startswith(("connection.connect_", "connection.start_tls"))
+        self._progress.connecting = event.startswith(("connection.connect_", "connection.start_tls"))
         if event.endswith(".send_request_headers.started") and self._progress.stopped:
             raise httpx.ConnectTimeout("timed out")  # the call has moved on, and may ignore the response
 

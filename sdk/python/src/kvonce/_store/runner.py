@@ -4,13 +4,13 @@ import os
 import ssl
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import closing
 from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import httpx
 
@@ -154,12 +154,25 @@ def _exchange(transport: httpx.BaseTransport, step: Send) -> httpx.Response | Fa
     step.request.extensions.update(timeout=exchange.timeouts, trace=exchange.trace)
     try:
         with closing(transport.handle_request(step.request)) as response:
-            chunks: list[bytes] = []
-            for chunk in response.iter_bytes():
-                if chunks:  # a body that trickles in never triggers the read timeout
-                    exchange.check_deadline()
-                chunks.append(chunk)
+            if not response.is_closed:  # a custom transport may have read the body
+                response.stream = _BoundedStream(response.stream, exchange)
+            response.read()
+            return response
     except NETWORK_ERRORS as error:
         return exchange.failure(error)
-    response.headers.pop("Content-Encoding", None)  # the chunks are already decoded
-    return httpx.Response(response.status_code, headers=response.headers, content=b"".join(chunks))
+
+
+class _BoundedStream(httpx.SyncByteStream):
+    """Applies an attempt's deadline to a body that trickles in, which never triggers the read timeout."""
+
+    def __init__(self, stream: object, exchange: Exchange) -> None:
+        self._stream, self._exchange = cast(httpx.SyncByteStream, stream), exchange
+
+    def __iter__(self) -> Iterator[bytes]:
+        for position, chunk in enumerate(self._stream):
+            if position > 0:
+                self._exchange.check_deadline()
+            yield chunk
+
+    def close(self) -> None:
+        self._stream.close()

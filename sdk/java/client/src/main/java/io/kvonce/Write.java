@@ -8,7 +8,7 @@ import java.util.function.Function;
  *
  * @param parse throws IllegalArgumentException for a response that is not from a node
  * @param conditional whether the cluster can apply it without making the change that the caller
- *     wanted, so that only its response tells whether it succeeded
+ *     wanted, so that only its response shows whether it succeeded
  */
 record Write<T>(
         String method, String target, byte[] body, Function<HttpResponse<byte[]>, T> parse, boolean conditional) {

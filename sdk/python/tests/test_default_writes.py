@@ -183,7 +183,22 @@ def test_cancellations_of_concurrent_writes_cause_few_registrations():
 
     nodes, remaining = Nodes(respond, register=[respond]), list(range(2000))
     asyncio.run(main())
-    assert len(nodes.registry_requests) < 2000 / 7
+    assert len(nodes.registry_requests) < 2000 / 20
+
+
+def test_a_write_waits_only_briefly_for_a_registration_that_is_stuck(clock):
+    async def main():
+        client = nodes.client(kvonce.AsyncClient)
+        await client.increment("k")
+        stuck = asyncio.create_task(client.increment("k"))
+        await asyncio.sleep(0)
+        await client.increment("k")
+        stuck.cancel()
+
+    expired = clock.after(1, decided(410, "CLIENT_EXPIRED", "not_applied"))
+    nodes = Nodes(expired, clock.after(1, COUNTED), COUNTED, register=[registered("1"), frozen, registered("2")])
+    clock.run(main())
+    assert clock.now == pytest.approx(2 + 2.1)
 
 
 def test_an_invalid_token_does_not_stay_in_memory(elapsed):

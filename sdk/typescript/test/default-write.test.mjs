@@ -124,15 +124,6 @@ timedTest("an unresolved write keeps only one large response", async () => {
   assert.deepEqual(numbers(), ["1.1.1", "1.2.1", "2.1.1"]);
 });
 
-timedTest("a registration takes 8 more writes for each that was concurrent with an unresolved one", async () => {
-  const denied = after(10, problem(403, "NOT_ALLOWED", "refused"));
-  const { client, respond, numbers } = fakeCluster({ numbered: inTurn(denied, after(20, applied)) });
-  await Promise.allSettled([client.increment("k"), client.increment("k")]);
-  respond.numbered = applied;
-  for (let i = 0; i <= 64 + 8; i++) await client.increment("k");
-  assert.deepEqual(numbers().slice(-2), ["1.74.1", "2.1.1"]);
-});
-
 for (const [numbered, expected, key] of [
   [decided(409, "BELOW_MIN", "not_applied"), "KvonceError BELOW_MIN not_applied", TICKET],
   [decided(413, "ANSWER_TOO_LARGE", "not_applied"), "KvonceError ANSWER_TOO_LARGE not_applied", TICKET],

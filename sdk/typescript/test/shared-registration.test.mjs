@@ -90,6 +90,19 @@ timedTest("a first write does not wait for another's registration", async (clock
   assert.deepEqual(numbers(), ["1.1.1", "1.2.2"]);
 });
 
+for (const [name, registerMs, requests] of [["once", 100, 1], ["again if that is slow", 200, 50]]) {
+  timedTest(`a busy client asks for its next registration ${name}`, async () => {
+    const { client, respond, register, to } = fakeCluster({ numbered: after(10, applied) });
+    await client.increment("k");
+    respond.numbered = after(10, decided(410, "UNKNOWN_CLIENT", "unknown"));
+    await failure(client.increment("k"));
+    respond.numbered = applied;
+    respond.register = after(registerMs, register);
+    await concurrently(50, () => client.increment("k"));
+    assert.equal(to("register").length, 1 + requests);
+  });
+}
+
 timedTest("a registration is replaced after half its TTL, counted from when a write was sent", async () => {
   const { client, numbers } = fakeCluster({ numbered: after(1000, applied) });
   for (const idleMs of [TTL_MS / 2 - 1001, TTL_MS / 2 - 1001, TTL_MS / 2 - 1000, 0]) {

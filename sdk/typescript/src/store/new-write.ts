@@ -9,7 +9,8 @@ import { randomHex } from "./identity.js";
 import { NumberedWrite } from "./numbered-write.js";
 import type { Limits } from "./request.js";
 import { sizeFailure } from "./request-size.js";
-import { isRejection, registrarFor } from "./shared-registrar.js";
+import { isRejection, registrarFor, type SharedRegistrar } from "./shared-registrar.js";
+import type { SharedRegistration } from "./shared-registration.js";
 import type { Transport } from "./transport.js";
 
 /** A write that was sent with less of its timeout left would probably end as unknown. */
@@ -37,7 +38,7 @@ export class NewWrite<T> {
     this.#checkSize();
     for (;;) {
       const registrar = registrarFor(this.#scope);
-      const registration = registrar.result ?? (await registrar.register(this.#transport, this.#remainingLimits()));
+      const registration = registrar.result ?? (await this.#register(registrar));
       if (registration instanceof KvonceError) {
         if (isRejection(registration)) return this.#fallBack(registration);
         throw this.#notApplied(registration);
@@ -47,6 +48,12 @@ export class NewWrite<T> {
       if (result.kind === "succeeded") return result.value;
       if (result.kind === "rejected") return this.#fallBack(result.cause);
     }
+  }
+
+  async #register(registrar: SharedRegistrar): Promise<SharedRegistration | KvonceError> {
+    const otherRequest = registrar.otherRequest(this.#transport, this.#remainingLimits());
+    if (otherRequest) await otherRequest;
+    return registrar.result ?? registrar.register(this.#transport, this.#remainingLimits());
   }
 
   /** The transport checks this too, but only after the write has registered. */

@@ -14,10 +14,6 @@ export class SequenceNumbers {
     return this.#next;
   }
 
-  get outstandingCount(): number {
-    return this.#outstanding.size;
-  }
-
   /** A request that carries this number acknowledges all lower ones. */
   get firstOutstanding(): number {
     const [first = this.#next] = this.#outstanding;

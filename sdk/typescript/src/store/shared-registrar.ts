@@ -4,6 +4,7 @@ import { Buffer } from "node:buffer";
 
 import { percentEncode } from "../core/bytes.js";
 import { KvonceError } from "../core/errors.js";
+import { settleBy } from "../core/timing.js";
 import { defaultName } from "./default-name.js";
 import { randomHex, registerRequest } from "./identity.js";
 import type { Limits, Request } from "./request.js";
@@ -13,6 +14,8 @@ import type { Transport } from "./transport.js";
 
 /** How long writes assume that the registry would reject the process again. */
 const REJECTION_MS = 1000;
+/** Allows for a registration that is slower than the latest write. */
+const WAIT_MARGIN_MS = 100;
 
 const registrarByScope = new Map<string, SharedRegistrar>();
 
@@ -44,6 +47,7 @@ export class SharedRegistrar {
   #registration: SharedRegistration | undefined;
   #rejection: { error: KvonceError; until: number } | undefined;
   #callsInProgress = 0;
+  #firstRequest: Promise<unknown> | undefined;
 
   /** The registration, or else the error with which it was rejected. */
   get result(): SharedRegistration | KvonceError | undefined {
@@ -60,8 +64,25 @@ export class SharedRegistrar {
     return this.result ? !this.isUsable() : this.#callsInProgress === 0;
   }
 
+  /**
+   * Returns a brief wait if another call is registering. Otherwise each of a busy process's writes
+   * would ask for every new registration. A client's first write does not wait.
+   */
+  otherRequest(transport: Transport, { timeoutMs, signal }: Limits): Promise<unknown> | undefined {
+    const delayMs = transport.writeDelayMs.get(0);
+    if (!this.#firstRequest || delayMs === 0) return undefined;
+    const waitMs = Math.min(2 * delayMs + WAIT_MARGIN_MS, timeoutMs / 2);
+    return settleBy(this.#firstRequest, performance.now() + waitMs, signal);
+  }
+
   /** Returns this call's error only if no other call has succeeded meanwhile. */
-  async register(transport: Transport, limits: Limits): Promise<SharedRegistration | KvonceError> {
+  register(transport: Transport, limits: Limits): Promise<SharedRegistration | KvonceError> {
+    const request = this.#register(transport, limits);
+    this.#firstRequest ??= request;
+    return request;
+  }
+
+  async #register(transport: Transport, limits: Limits): Promise<SharedRegistration | KvonceError> {
     this.#callsInProgress++;
     const result = await transport.send(this.#request(), limits).catch(asKvonceError);
     this.#callsInProgress--;

@@ -4,8 +4,6 @@ import { SequenceNumbers } from "./sequence-numbers.js";
 
 /** The cluster keeps every response after an unresolved write, so their number must be bounded. */
 const WRITES_AFTER_UNRESOLVED = 64;
-/** Each concurrent write asks for the next registration, which must stay a small part of the requests. */
-const MORE_PER_CONCURRENT_WRITE = 8;
 
 /**
  * The registration under which a process makes its default writes. It is never renewed or closed,
@@ -44,9 +42,7 @@ export class SharedRegistration {
   /** Notes a write that stays outstanding forever, so that its ticket can get its result. */
   noteUnresolved(): void {
     const lastAssigned = this.numbers.next - 1;
-    const concurrentWrites = this.numbers.outstandingCount - 1;
-    const furtherWrites = WRITES_AFTER_UNRESOLVED + MORE_PER_CONCURRENT_WRITE * concurrentWrites;
-    this.#lastUsableNumber = Math.min(this.#lastUsableNumber, lastAssigned + furtherWrites);
+    this.#lastUsableNumber = Math.min(this.#lastUsableNumber, lastAssigned + WRITES_AFTER_UNRESOLVED);
   }
 
   noteLargeResponse(sequence: number): void {

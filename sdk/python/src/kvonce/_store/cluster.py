@@ -200,9 +200,9 @@ class _Call(Generic[T]):
         return Send(self._build(url), timeout, request.protected, patience, self._deadline, earlier, likely_quick)
 
     def _is_likely_quick(self) -> bool:
-        """An inbox call's response may hold a grant, so it must never be dropped."""
+        """A response with a grant must never be dropped, and a write needs the time after its registration."""
         latest_was_quick = self._cluster.write_delay.get(math.inf) < self._limit / 10
-        return self._is_first and latest_was_quick and self._request.kind != "inbox"
+        return self._is_first and latest_was_quick and self._request.kind in ("write", "process")
 
     def _build(self, url: str) -> httpx.Request:
         request = self._request

@@ -75,7 +75,9 @@ class NewWrite(Generic[T]):
 
     def _send_registered(self) -> Flow[T]:
         registration = self._registration
-        if not (registration.identity or registration.rejection):
+        if registration.is_pending:
+            yield from registration.await_other_request(self._cluster, self._remaining())
+        if registration.is_pending:
             yield from registration.register(self._cluster, self._remaining(), self._check_process)
         if not registration.identity:
             raise _NotTakenError(registration.rejection)

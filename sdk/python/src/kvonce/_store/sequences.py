@@ -19,9 +19,6 @@ class Sequences:
         """Let a later request acknowledge a write, which also stops it from ever running."""
         self._outstanding.pop(sequence, None)
 
-    def outstanding(self) -> int:
-        return len(self._outstanding)
-
     def first_outstanding(self) -> int:
         return next(iter(self._outstanding), self.next)
 

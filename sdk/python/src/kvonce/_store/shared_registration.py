@@ -11,6 +11,7 @@ from collections.abc import Callable, Hashable
 
 from .._encoding import escape
 from .._errors import KvonceError
+from .._latch import Latch, Wait
 from .._lifetime import Instant, now, since
 from .cluster import Cluster
 from .default_name import default_name
@@ -21,12 +22,11 @@ from .sequences import Sequences
 # An unresolved write is never acknowledged, so the cluster keeps all later responses too. This
 # bounds both those responses and the rate of new registrations.
 _WRITES_AFTER_UNRESOLVED = 64
-# Each concurrent write asks for the next registration, which must stay a small part of the requests.
-_MORE_PER_CONCURRENT_WRITE = 8
 # The cluster keeps a process's last response until the registration expires. Larger ones are worth
 # a request of their own, because short processes would otherwise fill the quota for responses.
 _LARGE_RESPONSE_BYTES = 4096
 _UNREGISTERED_IDLE_LIMIT = 60.0  # otherwise each invalid token would stay in the table
+_WAIT_MARGIN = 0.1  # for a registration that is slower than the latest write
 _REJECTION_PAUSE = 1.0  # without it, a full registry would cost each write a second commit
 
 
@@ -45,18 +45,33 @@ class SharedRegistration:
         self._sequences = Sequences(window=1)
         self._last_sequence = math.inf
         self._large_responses: set[int] = set()
+        self._first_request: Latch | None = None  # it is set once that request has ended
         self._used_at = now()
         self._idle_limit = _UNREGISTERED_IDLE_LIMIT
+
+    @property
+    def is_pending(self) -> bool:
+        return not (self.identity or self.rejection)
 
     def is_usable(self) -> bool:
         with self._mutex:
             has_number = self._sequences.space() > 0 and self._sequences.next <= self._last_sequence
             return has_number and since(self._used_at) < self._idle_limit
 
+    def await_other_request(self, cluster: Cluster, timeout: float) -> Flow[None]:
+        """Wait briefly if another call is registering.
+
+        Otherwise each of a busy process's writes would ask for every new registration. The wait is
+        short, because that call's event loop may be blocked. A client's first write does not wait.
+        """
+        delay = cluster.write_delay.get(0)
+        if self._first_request and delay > 0:
+            yield Wait((self._first_request,), min(2 * delay + _WAIT_MARGIN, timeout / 2))
+
     def register(self, cluster: Cluster, timeout: float, check: Callable[[], None]) -> Flow[None]:
         """Set `identity` or `rejection`, or raise. `check` runs before each attempt.
 
-        Concurrent calls send the same secret, so they get one registration and none waits for another.
+        Concurrent calls send the same secret, so they get one registration and none depends on another.
         """
 
         def stamp() -> str:
@@ -66,6 +81,8 @@ class SharedRegistration:
             return ""
 
         request = register_request(f"name={escape(default_name())}", self._secret, stamp)
+        ended = Latch()
+        self._first_request = self._first_request or ended
         try:
             self._accept((yield from cluster.call(request, timeout)))
         except _AlreadyRegisteredError:
@@ -73,6 +90,8 @@ class SharedRegistration:
         except KvonceError as error:
             check()
             self._handle_failure(error)
+        finally:
+            ended.release()
 
     def assign(self) -> int | None:
         """Return the next sequence number, or None if the registration is no longer usable."""
@@ -104,9 +123,7 @@ class SharedRegistration:
 
     def note_unresolved(self) -> None:
         with self._mutex:
-            concurrent_writes = self._sequences.outstanding() - 1
-            further_writes = _WRITES_AFTER_UNRESOLVED + _MORE_PER_CONCURRENT_WRITE * concurrent_writes
-            self._last_sequence = min(self._last_sequence, self._sequences.next - 1 + further_writes)
+            self._last_sequence = min(self._last_sequence, self._sequences.next - 1 + _WRITES_AFTER_UNRESOLVED)
 
     def retire(self) -> None:
         with self._mutex:

@@ -1,11 +1,15 @@
 package io.kvonce;
 
+import java.util.concurrent.TimeUnit;
+
 /**
  * A client's write without an idempotency key. It takes a sequence number of the shared registration.
  * It uses a generated key instead only if the registry cannot take it, and it provably never ran.
  */
 final class DefaultWrite<T> {
     private static final long ACKNOWLEDGE_MILLIS = 1000;
+    /** Allows for a registration that is slower than the latest write. */
+    private static final long WAIT_MARGIN_MILLIS = 100;
 
     private final Cluster cluster;
     private final Write<T> write;
@@ -59,7 +63,10 @@ final class DefaultWrite<T> {
     private T sendWithCurrentRegistration() {
         while (true) {
             SharedRegistration registration = SharedRegistrations.current(cluster.scope);
-            if (registration.identity() == null && registration.rejection() == null) {
+            if (registration.isPending() && registration.requested.getAndSet(true)) {
+                awaitOtherRequest(registration);
+            }
+            if (registration.isPending()) {
                 register(registration);
             }
             String rejection = registration.rejection();
@@ -74,7 +81,24 @@ final class DefaultWrite<T> {
         }
     }
 
-    /** Concurrent first writes all send the same secret, so that none has to wait for another. */
+    /**
+     * Waits briefly for the call that is registering. Otherwise each of a busy process's writes would
+     * ask for every new registration. A client's first write does not wait.
+     */
+    private void awaitOtherRequest(SharedRegistration registration) {
+        long delayMillis = cluster.writeDelayMillis.get(-1);
+        if (delayMillis < 0) {
+            return;
+        }
+        long waitMillis = Math.min(2 * delayMillis + WAIT_MARGIN_MILLIS, remainingMillis() / 2);
+        try {
+            registration.requestEnded.await(waitMillis, TimeUnit.MILLISECONDS);
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt(); // The next request then fails without being sent.
+        }
+    }
+
+    /** Concurrent first writes all send the same secret, so that none depends on another. */
     private void register(SharedRegistration registration) {
         String name = Bytes.escape(Bytes.utf8("name", DefaultName.get()));
         Request<Identity.Terms> request = Identity.register("name=" + name, registration.secret);
@@ -95,6 +119,8 @@ final class DefaultWrite<T> {
             } else if (registration.identity() == null) {
                 throw e.restate(Outcome.NOT_APPLIED, "");
             }
+        } finally {
+            registration.requestEnded.countDown();
         }
     }
 

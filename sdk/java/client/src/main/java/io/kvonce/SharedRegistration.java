@@ -3,6 +3,8 @@ package io.kvonce;
 import java.util.NavigableSet;
 import java.util.OptionalLong;
 import java.util.TreeSet;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -16,11 +18,12 @@ final class SharedRegistration {
     private static final long REJECTED_MILLIS = 1000;
     /** An unresolved write keeps all later responses in the cluster, so only this many may follow it. */
     private static final int WRITES_AFTER_UNRESOLVED = 64;
-    /** Each concurrent write asks for the next registration, which must stay a small part of the requests. */
-    private static final int MORE_PER_CONCURRENT_WRITE = 8;
     private static final int LARGE_RESPONSE_BYTES = 4096;
 
     final String secret = Bytes.hexToken();
+    /** Whether a call has started to register. */
+    final AtomicBoolean requested = new AtomicBoolean();
+    final CountDownLatch requestEnded = new CountDownLatch(1);
 
     /** The numbers of the successful writes whose large responses cannot be acknowledged yet. */
     private final NavigableSet<Long> largeResponses = new TreeSet<>();
@@ -41,6 +44,10 @@ final class SharedRegistration {
     /** Returns why the cluster rejected the registration, or null. */
     synchronized @Nullable String rejection() {
         return rejection;
+    }
+
+    synchronized boolean isPending() {
+        return identity == null && rejection == null;
     }
 
     /** Records the response to a registration. Concurrent first writes get the same one. */
@@ -101,9 +108,7 @@ final class SharedRegistration {
     /** Leaves a write outstanding, so that the cluster keeps its response for a repeat. */
     synchronized void leaveUnresolved() {
         long lastAssigned = numbers.next() - 1;
-        long concurrentWrites = numbers.outstanding().size() - 1;
-        long furtherWrites = WRITES_AFTER_UNRESOLVED + MORE_PER_CONCURRENT_WRITE * concurrentWrites;
-        lastSequence = Math.min(lastSequence, lastAssigned + furtherWrites);
+        lastSequence = Math.min(lastSequence, lastAssigned + WRITES_AFTER_UNRESOLVED);
     }
 
     synchronized void retire() {

@@ -226,17 +226,22 @@ class SharedRegistrationTest extends WithScriptedNode {
     }
 
     @Test
-    void eachWriteThatIsConcurrentWithAnUnresolvedOneAllowsEightMore() {
-        SharedRegistration registration = new SharedRegistration();
-        registration.accept(new Identity.Terms(new Identity("ab", "1", "cd"), 300_000, 1024), Moment.now());
-        registration.assign(Moment.now());
-        registration.assign(Moment.now());
-        registration.leaveUnresolved();
-        int furtherWrites = 0;
-        while (registration.assign(Moment.now()).isPresent()) {
-            furtherWrites++;
-        }
-        assertEquals(64 + 8, furtherWrites);
+    void busyClientWaitsForTheCallThatIsRegistering() throws Exception {
+        List<String> urls = List.of(node.url());
+        Scope scope = Scope.of(urls, Token.of(Bytes.hexToken()), null);
+        Cluster busy = new Cluster(urls, null, null, scope);
+        busy.writeDelayMillis.note(60_000);
+        SharedRegistration registration = SharedRegistrations.current(scope);
+        registration.requested.set(true);
+        Thread writer = new Thread(() -> new Client(busy, 600_000, null).put("k", "v"));
+        writer.start();
+        Checks.eventually(() -> writer.getState() == Thread.State.TIMED_WAITING || !writer.isAlive());
+
+        registration.accept(new Identity.Terms(new Identity("ab", "7", "cd"), 300_000, 1024), Moment.now());
+        registration.requestEnded.countDown();
+        writer.join();
+        assertEquals(List.of(), node.matching("/register"));
+        assertEquals("7.1.1", node.last().numbers());
     }
 
     @Test

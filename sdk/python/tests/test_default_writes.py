@@ -350,6 +350,18 @@ def test_a_large_response_is_acknowledged_even_if_that_fails(kind):
     assert nodes.registry_requests[-1].url.params["first_outstanding"] == "3"
 
 
+@pytest.mark.parametrize(("writes", "acknowledgments"), [(2, 0), (4, 1)])
+def test_the_responses_of_concurrent_writes_count_together(writes, acknowledgments):
+    async def main():
+        client = nodes.client(kvonce.AsyncClient)
+        await client.increment("k")
+        await asyncio.gather(*(client.increment("k") for _ in range(writes)))
+
+    nodes = Nodes(lambda _: asyncio.sleep(0, ok(value=1, padding="x" * 1500)))
+    asyncio.run(main())
+    assert nodes.registry_calls().count("keepalive") == acknowledgments
+
+
 def test_the_last_concurrent_write_acknowledges_a_later_large_response():
     async def main():
         async def respond(request):

@@ -218,6 +218,14 @@ timedTest("only a response above 4,096 bytes is acknowledged before its call ret
   assert.equal(to("keepalive")[0].query.first_outstanding, "3");
 });
 
+timedTest("the responses of concurrent writes count together", async () => {
+  const { client, to } = fakeCluster({ numbered: after(10, json({ ...RESULT, padding: "x".repeat(1500) }, FROM_LOG)) });
+  for (const [writes, acknowledgments] of [[1, 0], [2, 0], [4, 1]]) {
+    await Promise.all(Array.from({ length: writes }, () => client.increment("k")));
+    assert.equal(to("keepalive").length, acknowledgments);
+  }
+});
+
 timedTest("a large response behind a slow write is acknowledged by that write", async () => {
   const { client, respond, to } = fakeCluster();
   await client.increment("k");

@@ -53,7 +53,7 @@ for (const [numbered, expected] of [
 for (const [code, numbered, message] of [
   ["WRONG_CLUSTER", decided(410, "WRONG_CLUSTER", "unknown"), /no repeat can tell more$/],
   ["WRONG_CLUSTER", problem(503, "WRONG_CLUSTER", "refused"), /no repeat can tell more$/],
-  ["WRONG_SECRET", problem(403, "WRONG_SECRET", "refused"), /no repeat can tell more$/],
+  ["WRONG_SECRET", problem(403, "WRONG_SECRET", "refused"), /only its own user can repeat it$/],
   ["UNKNOWN_CLIENT", decided(410, "UNKNOWN_CLIENT", "unknown"), /no repeat can tell more$/],
   ["STALE_SEQUENCE", decided(409, "STALE_SEQUENCE", "unknown"), /no repeat can tell more$/],
   ["SEQUENCE_REUSED", decided(422, "SEQUENCE_REUSED", "unknown"), /the arguments differ/],

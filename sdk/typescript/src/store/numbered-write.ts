@@ -13,8 +13,6 @@ import type { SharedRegistration } from "./shared-registration.js";
 import { formatTicket, RECORDS_NOT_APPLIED } from "./ticket.js";
 import type { Transport } from "./transport.js";
 
-/** A larger response is acknowledged at once, because the process may never write again. */
-const MAX_UNACKNOWLEDGED_BYTES = 4096;
 const MAX_ACKNOWLEDGMENT_MS = 1000;
 
 const ENDS_REGISTRATION = [
@@ -68,15 +66,15 @@ export class NumberedWrite<T> {
     const result = await this.#request.send(this.#transport, command, limits, () => this.#takeNumber());
     if (this.#foundUnusable) return { kind: "unnumbered" };
     if (result instanceof KvonceError) return this.#fail(result);
-    const freesLargeResponse = this.#settleResolved();
-    if (freesLargeResponse) await this.#acknowledge(deadline, limits.signal);
+    this.#settleResolved();
+    if (this.#registration.needsAcknowledgment()) await this.#acknowledge(deadline, limits.signal);
     return { kind: "succeeded", value: result.value };
   }
 
   #takeNumber(): boolean {
     this.#foundUnusable = !this.#registration.isUsable();
     if (this.#foundUnusable) return false;
-    this.#sequence = this.#registration.numbers.assign();
+    this.#sequence = this.#registration.assign();
     this.#sent = now();
     return true;
   }
@@ -87,14 +85,13 @@ export class NumberedWrite<T> {
 
   #decode(reply: Reply): T {
     const value = this.#write.decode(reply);
-    if (Buffer.byteLength(reply.body) > MAX_UNACKNOWLEDGED_BYTES) this.#registration.noteLargeResponse(this.#sequence);
+    this.#registration.noteResponse(this.#sequence, Buffer.byteLength(reply.body));
     return value;
   }
 
-  /** Reports whether a large response can now be acknowledged. */
-  #settleResolved(): boolean {
+  #settleResolved(): void {
     if (this.#sent) this.#registration.noteActivity(this.#sent);
-    return this.#registration.settle(this.#sequence);
+    this.#registration.numbers.settle(this.#sequence);
   }
 
   /** The write has succeeded whatever happens here. After a failure, its response expires. */
@@ -109,7 +106,7 @@ export class NumberedWrite<T> {
     if (error.outcome === "not_applied") this.#settleResolved();
     if (this.#wasRejectedByRegistry(error)) return { kind: "rejected", cause: this.#request.causeOf(error) };
     if (!this.#request.maybeSent) {
-      this.#registration.settle(this.#sequence);
+      this.#registration.numbers.settle(this.#sequence);
       throw withKey(error, "not_applied", this.#salt);
     }
     // A repeat must not give a declined write a second chance.

@@ -13,7 +13,7 @@ const FORGOTTEN = "the write may have been applied, and no repeat can tell more"
 
 const REASON_BY_CODE = new Map([
   ["WRONG_CLUSTER", FORGOTTEN],
-  ["WRONG_SECRET", FORGOTTEN],
+  ["WRONG_SECRET", "the write may have been applied, and only its own user can repeat it"],
   ["UNKNOWN_CLIENT", FORGOTTEN],
   ["STALE_SEQUENCE", FORGOTTEN],
   ["SEQUENCE_REUSED", "the arguments differ from those of the first call, which may have been applied"],

@@ -14,6 +14,10 @@ export class SequenceNumbers {
     return this.#next;
   }
 
+  get hasOutstanding(): boolean {
+    return this.#outstanding.size > 0;
+  }
+
   /** A request that carries this number acknowledges all lower ones. */
   get firstOutstanding(): number {
     const [first = this.#next] = this.#outstanding;

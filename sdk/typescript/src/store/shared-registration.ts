@@ -4,6 +4,10 @@ import { SequenceNumbers } from "./sequence-numbers.js";
 
 /** The cluster keeps every response after an unresolved write, so their number must be bounded. */
 const WRITES_AFTER_UNRESOLVED = 64;
+/** More than this is acknowledged at once, because the process may never write again. */
+const LARGE_RESPONSE_BYTES = 4096;
+/** What the cluster counts for each response, besides its bytes. */
+const RESPONSE_OVERHEAD = 128;
 
 /**
  * The registration under which a process makes its default writes. It is never renewed or closed,
@@ -13,8 +17,8 @@ export class SharedRegistration {
   readonly identity: Identity;
   readonly numbers: SequenceNumbers;
   readonly #maxIdleMs: number;
-  /** The writes whose large responses the cluster still stores. */
-  readonly #large = new Set<number>();
+  /** The size of each response that no request has acknowledged. */
+  readonly #storedBytes = new Map<number, number>();
   #activeAt = now();
   #lastUsableNumber = Infinity;
 
@@ -45,19 +49,25 @@ export class SharedRegistration {
     this.#lastUsableNumber = Math.min(this.#lastUsableNumber, lastAssigned + WRITES_AFTER_UNRESOLVED);
   }
 
-  noteLargeResponse(sequence: number): void {
-    this.#large.add(sequence);
-    // An unresolved write would keep further ones too.
-    if (this.#lastUsableNumber < Infinity) this.retire();
+  /** Numbers a write, whose request acknowledges the responses before the first outstanding one. */
+  assign(): number {
+    const { firstOutstanding } = this.numbers;
+    for (const sequence of this.#storedBytes.keys()) {
+      if (sequence < firstOutstanding) this.#storedBytes.delete(sequence);
+    }
+    return this.numbers.assign();
   }
 
-  /** Settles a number, and reports whether a large response can now be acknowledged. */
-  settle(sequence: number): boolean {
-    this.numbers.settle(sequence);
-    const countBefore = this.#large.size;
-    for (const large of this.#large) {
-      if (large < this.numbers.firstOutstanding) this.#large.delete(large);
-    }
-    return this.#large.size < countBefore;
+  noteResponse(sequence: number, bytes: number): void {
+    this.#storedBytes.set(sequence, bytes + RESPONSE_OVERHEAD);
+    // An unresolved write would keep further ones too.
+    if (bytes > LARGE_RESPONSE_BYTES && this.#lastUsableNumber < Infinity) this.retire();
+  }
+
+  /** Of concurrent writes, only the last one acknowledges their responses. */
+  needsAcknowledgment(): boolean {
+    if (this.numbers.hasOutstanding) return false;
+    const totalBytes = [...this.#storedBytes.values()].reduce((sum, bytes) => sum + bytes, 0);
+    return totalBytes > LARGE_RESPONSE_BYTES + RESPONSE_OVERHEAD;
   }
 }

@@ -45,6 +45,8 @@ class Repeat(Generic[T]):
             return without_response(error, self._conditional)
         if error.code == "SEQUENCE_REUSED":
             return unknown(error, "the arguments differ from those of the call that this idempotency key belongs to")
+        if error.code == "WRONG_SECRET":
+            return unknown(error, "the write may have been applied, and only its own user can repeat it")
         if error.outcome != "not_applied" and ends_registration(error):
             return unknown(error, "the write may have been applied, and no repeat can find out")
         return error

@@ -19,6 +19,9 @@ class Sequences:
         """Let a later request acknowledge a write, which also stops it from ever running."""
         self._outstanding.pop(sequence, None)
 
+    def has_outstanding(self) -> bool:
+        return bool(self._outstanding)
+
     def first_outstanding(self) -> int:
         return next(iter(self._outstanding), self.next)
 

@@ -22,9 +22,10 @@ from .sequences import Sequences
 # An unresolved write is never acknowledged, so the cluster keeps all later responses too. This
 # bounds both those responses and the rate of new registrations.
 _WRITES_AFTER_UNRESOLVED = 64
-# The cluster keeps a process's last response until the registration expires. Larger ones are worth
-# a request of their own, because short processes would otherwise fill the quota for responses.
+# The cluster keeps a process's last responses until the registration expires. More than this is worth
+# an acknowledgment of its own, because short processes would otherwise fill the quota for responses.
 _LARGE_RESPONSE_BYTES = 4096
+_RESPONSE_OVERHEAD = 128  # what the cluster counts for each response, besides its bytes
 _UNREGISTERED_IDLE_LIMIT = 60.0  # otherwise each invalid token would stay in the table
 _WAIT_MARGIN = 0.1  # for a registration that is slower than the latest write
 _REJECTION_PAUSE = 1.0  # without it, a full registry would cost each write a second commit
@@ -44,7 +45,7 @@ class SharedRegistration:
         self._mutex = threading.RLock()  # reentrant, because a signal handler may write
         self._sequences = Sequences(window=1)
         self._last_sequence = math.inf
-        self._large_responses: set[int] = set()
+        self._stored_bytes: dict[int, int] = {}  # of each response that no request has acknowledged
         self._first_request: Latch | None = None  # it is set once that request has ended
         self._used_at = now()
         self._idle_limit = _UNREGISTERED_IDLE_LIMIT
@@ -96,7 +97,11 @@ class SharedRegistration:
     def assign(self) -> int | None:
         """Return the next sequence number, or None if the registration is no longer usable."""
         with self._mutex:
-            return self._sequences.assign() if self.is_usable() else None
+            if not self.is_usable():
+                return None
+            first = self._sequences.first_outstanding()  # the write's request acknowledges the ones before it
+            self._stored_bytes = {sequence: size for sequence, size in self._stored_bytes.items() if sequence >= first}
+            return self._sequences.assign()
 
     def first_outstanding(self) -> int:
         with self._mutex:
@@ -108,18 +113,16 @@ class SharedRegistration:
             self._sequences.settle(sequence)
 
     def settle_success(self, sequence: int, sent: Instant, response_bytes: int) -> bool:
-        """Report whether an acknowledgment would now free a large response."""
+        """Report whether the call must send an acknowledgment. Of concurrent writes, only the last does."""
         with self._mutex:
             self._sequences.settle(sequence)
             self._used_at = max(self._used_at, sent)
-            if response_bytes > _LARGE_RESPONSE_BYTES:
-                self._large_responses.add(sequence)
-                if self._last_sequence < math.inf:  # an unresolved write would keep further ones too
-                    self.retire()
-            first_outstanding = self._sequences.first_outstanding()
-            freed = {large for large in self._large_responses if large < first_outstanding}
-            self._large_responses -= freed
-            return bool(freed)
+            self._stored_bytes[sequence] = response_bytes + _RESPONSE_OVERHEAD
+            if response_bytes > _LARGE_RESPONSE_BYTES and self._last_sequence < math.inf:
+                self.retire()  # an unresolved write would keep further ones too
+            if self._sequences.has_outstanding():
+                return False
+            return sum(self._stored_bytes.values()) > _LARGE_RESPONSE_BYTES + _RESPONSE_OVERHEAD
 
     def note_unresolved(self) -> None:
         with self._mutex:

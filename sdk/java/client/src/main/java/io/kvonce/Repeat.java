@@ -32,7 +32,11 @@ final class Repeat {
         if (error.is("SEQUENCE_REUSED")) {
             return error.restate(Outcome.UNKNOWN, "the arguments differ from those of the first call: ");
         }
-        if (error.is("WRONG_CLUSTER", "WRONG_SECRET", "UNKNOWN_CLIENT", "STALE_SEQUENCE")) {
+        if (error.is("WRONG_SECRET")) {
+            String text = "the write may have been applied, and only its own user can repeat it: ";
+            return error.restate(Outcome.UNKNOWN, text);
+        }
+        if (error.is("WRONG_CLUSTER", "UNKNOWN_CLIENT", "STALE_SEQUENCE")) {
             return error.restate(Outcome.UNKNOWN, "the write may have been applied, and no repeat can tell more: ");
         }
         return write.qualify(error);

@@ -1,8 +1,8 @@
 package io.kvonce;
 
-import java.util.NavigableSet;
+import java.util.NavigableMap;
 import java.util.OptionalLong;
-import java.util.TreeSet;
+import java.util.TreeMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.jspecify.annotations.Nullable;
@@ -18,15 +18,18 @@ final class SharedRegistration {
     private static final long REJECTED_MILLIS = 1000;
     /** An unresolved write keeps all later responses in the cluster, so only this many may follow it. */
     private static final int WRITES_AFTER_UNRESOLVED = 64;
+    /** More than this is acknowledged at once, because the process may never write again. */
     private static final int LARGE_RESPONSE_BYTES = 4096;
+    /** What the cluster counts for each response, besides its bytes. */
+    private static final int RESPONSE_OVERHEAD = 128;
 
     final String secret = Bytes.hexToken();
     /** Whether a call has started to register. */
     final AtomicBoolean requested = new AtomicBoolean();
     final CountDownLatch requestEnded = new CountDownLatch(1);
 
-    /** The numbers of the successful writes whose large responses cannot be acknowledged yet. */
-    private final NavigableSet<Long> largeResponses = new TreeSet<>();
+    /** The size of each response that no request has acknowledged, by sequence number. */
+    private final NavigableMap<Long, Integer> storedBytes = new TreeMap<>();
     private @Nullable Identity identity;
     private @Nullable String rejection;
     /** Has the time at which each outstanding write was sent. The cluster's window replaces this one. */
@@ -77,23 +80,29 @@ final class SharedRegistration {
 
     /** Returns the number for a write that is about to be sent, or nothing if this has become unusable. */
     synchronized OptionalLong assign(Lifetime.Moment sent) {
-        return isUsable() ? OptionalLong.of(numbers.assign(sent)) : OptionalLong.empty();
+        if (!isUsable()) {
+            return OptionalLong.empty();
+        }
+        storedBytes.headMap(numbers.firstOutstanding()).clear(); // The write's request acknowledges them.
+        return OptionalLong.of(numbers.assign(sent));
     }
 
     synchronized long firstOutstanding() {
         return numbers.firstOutstanding();
     }
 
-    /** Settles a successful write, and returns whether a large response can now be acknowledged. */
+    /** Returns whether the call must send an acknowledgment. Of concurrent writes, only the last does. */
     synchronized boolean settleApplied(long sequence, int responseBytes) {
-        if (responseBytes > LARGE_RESPONSE_BYTES) {
-            largeResponses.add(sequence);
-            if (lastSequence < Long.MAX_VALUE) { // An unresolved write would keep further ones too.
-                retire();
-            }
-        }
         noteActivity(numbers.settle(sequence));
-        return forgetSettledResponses();
+        storedBytes.put(sequence, responseBytes + RESPONSE_OVERHEAD);
+        if (responseBytes > LARGE_RESPONSE_BYTES && lastSequence < Long.MAX_VALUE) {
+            retire(); // An unresolved write would keep further ones too.
+        }
+        if (!numbers.outstanding().isEmpty()) {
+            return false;
+        }
+        long totalBytes = storedBytes.values().stream().mapToLong(Integer::longValue).sum();
+        return totalBytes > LARGE_RESPONSE_BYTES + RESPONSE_OVERHEAD;
     }
 
     /** Settles a write that will never be applied. Only one that reached the log has renewed the registration. */
@@ -102,7 +111,6 @@ final class SharedRegistration {
         if (reachedLog) {
             noteActivity(sent);
         }
-        forgetSettledResponses();
     }
 
     /** Leaves a write outstanding, so that the cluster keeps its response for a repeat. */
@@ -119,13 +127,5 @@ final class SharedRegistration {
         if (sent.monotonic() >= idleSince.monotonic()) {
             idleSince = sent;
         }
-    }
-
-    /** Returns whether the first outstanding number has passed a large response. */
-    private boolean forgetSettledResponses() {
-        NavigableSet<Long> settled = largeResponses.headSet(numbers.firstOutstanding(), false);
-        boolean found = !settled.isEmpty();
-        settled.clear();
-        return found;
     }
 }

@@ -245,6 +245,18 @@ class SharedRegistrationTest extends WithScriptedNode {
     }
 
     @Test
+    void responsesOfConcurrentWritesCountTogether() {
+        SharedRegistration registration = new SharedRegistration();
+        registration.accept(new Identity.Terms(new Identity("ab", "1", "cd"), 300_000, 1024), Moment.now());
+        for (int writes : List.of(1, 2, 4)) {
+            List<Long> sequences =
+                    Stream.generate(() -> registration.assign(Moment.now()).orElseThrow()).limit(writes).toList();
+            long acknowledgments = sequences.stream().filter(each -> registration.settleApplied(each, 1500)).count();
+            assertEquals(writes == 4 ? 1 : 0, acknowledgments);
+        }
+    }
+
+    @Test
     void unresolvedWriteIsNeverAcknowledgedAndOnly64FollowIt() {
         node.replyToNumbered(DENIED, APPLIED);
         Checks.failsWith("PERMISSION_DENIED", () -> client.put("k", "v"));

@@ -61,12 +61,13 @@ class TicketTest extends WithScriptedNode {
     @Test
     void repeatThatCanLearnNothingIsUnknownAtOnce() {
         for (String reply : List.of(problem(503, "WRONG_CLUSTER", "refused"), decision(410, "WRONG_CLUSTER", "unknown"),
-                problem(403, "WRONG_SECRET", "refused"), decision(410, "UNKNOWN_CLIENT", "unknown"),
-                decision(409, "STALE_SEQUENCE", "unknown"))) {
+                decision(410, "UNKNOWN_CLIENT", "unknown"), decision(409, "STALE_SEQUENCE", "unknown"))) {
             node.replyToNumbered(reply, APPLIED);
             String code = reply.split("'")[3];
             assertTrue(assertRepeatFails(code, Outcome.UNKNOWN).detail().contains("no repeat can tell more"));
         }
+        node.replyToNumbered(problem(403, "WRONG_SECRET", "refused"));
+        assertTrue(assertRepeatFails("WRONG_SECRET", Outcome.UNKNOWN).detail().contains("only its own user"));
         node.replyToNumbered(decision(422, "SEQUENCE_REUSED", "unknown"));
         assertTrue(assertRepeatFails("SEQUENCE_REUSED", Outcome.UNKNOWN).detail().contains("arguments differ"));
     }

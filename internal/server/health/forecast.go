@@ -17,6 +17,9 @@ const (
 	// disk spans many snapshots and compactions.
 	quotaTrendWindow = 6 * time.Minute
 	diskTrendWindow  = 2 * time.Hour
+	// The registry grows for one TTL whenever more short processes start. Even the shortest period of
+	// this window lasts for the default TTL, so such growth does not count.
+	registryTrendWindow = 16 * 5 * time.Minute
 
 	// deploy/alerts.yaml has the same limits. The first leaves time to act before a weekend.
 	fillingWithin  = 72 * time.Hour
@@ -86,7 +89,7 @@ func (f forecaster) trend(name string) *trend {
 func (f forecaster) update(now sampleTime, s capacitySample) (list []Forecast) {
 	growths := map[string]growth{}
 	for _, q := range s.used {
-		g := s.growthOf(q, f.trend(q.Name).add(now, q.Used, quotaTrendWindow))
+		g := s.growthOf(q, f.trend(q.Name).add(now, q.Used, trendWindowOf(q)))
 		growths[q.Name] = g
 		if d, fills := g.fullIn(); fills && q.Used < q.Limit {
 			list = append(list, Forecast{Name: q.Name, FullIn: d, remedy: q.remedy(),
@@ -109,6 +112,15 @@ func (f forecaster) update(now sampleTime, s capacitySample) (list []Forecast) {
 			subject: "the data directory's disk", remedy: "add space, or store less"})
 	}
 	return list
+}
+
+func trendWindowOf(q Quota) time.Duration {
+	switch setting, _ := fsm.SettingByName(q.Name); setting {
+	case fsm.MaxClients, fsm.MaxClientsPerUser, fsm.TotalAnswerBytes:
+		return registryTrendWindow
+	default:
+		return quotaTrendWindow
+	}
 }
 
 func (s capacitySample) growthOf(q Quota, perSecond float64) growth {

@@ -83,3 +83,20 @@ func TestForecastIgnoresGrowthThatDoesNotLast(t *testing.T) {
 		require.False(t, ever, name)
 	}
 }
+
+// Short processes stay registered for the default TTL, so their number levels off after it.
+func TestOnlyLastingGrowthOfTheRegistryIsForecast(t *testing.T) {
+	const perSecond, ttl = 9, 300
+	registry := func(clients uint64) capacitySample {
+		used := append(oneQuota("max_clients", clients, 50_000), oneQuota("total_answer_bytes", 144*clients, 64<<20)...)
+		return capacitySample{used: used}
+	}
+	for _, start := range []uint64{0, 200, 500, 6000} {
+		_, ever := forecastAfter(2*time.Hour, func(second uint64) capacitySample {
+			return registry(perSecond * min(max(second, start)-start, ttl))
+		})
+		require.False(t, ever, "the processes start after %d s", start)
+	}
+	leak, _ := forecastAfter(30*time.Minute, func(second uint64) capacitySample { return registry(perSecond * second) })
+	require.Contains(t, leak, "max_clients_full_soon")
+}

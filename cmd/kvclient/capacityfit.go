@@ -286,9 +286,9 @@ func (a *app) printQuotas(f *clusterFit) {
 }
 
 func (a *app) printClients(f *clusterFit) {
-	a.printf("clients %s of %s are registered; max_clients allows %s short SDK processes/s\n",
+	a.printf("clients %s of %s are registered; %s allows %s short SDK processes/s\n",
 		capacity.Count(f.used[fsm.MaxClients]), capacity.Count(float64(f.Settings[fsm.MaxClients])),
-		capacity.Significant(capacity.RoundDown(f.ProcessRate()), 2))
+		capacity.Name(f.ClientLimit()), capacity.Significant(capacity.RoundDown(f.ProcessRate()), 2))
 }
 
 func (a *app) printRaises(f *clusterFit) {

@@ -84,6 +84,9 @@ func TestRegistrationsOfShortProcessesAreAccountedFor(t *testing.T) {
 	raised := mustFit(t, s)
 	require.EqualValues(t, 3500, raised.fields()["processes_per_second"])
 	require.InDelta(t, shippedResident+680e6, raised.Need(s.Members[0], raised.workload()).Resident, 1)
+
+	s.Settings[fsm.MaxClientsPerUser] = 600
+	require.EqualValues(t, 2, mustFit(t, s).fields()["processes_per_second"])
 }
 
 func TestSharedHardwareAndLocalBackupsLowerTheRate(t *testing.T) {

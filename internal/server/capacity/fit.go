@@ -92,10 +92,18 @@ func (c Cluster) ResidentQuota(w Workload) float64 {
 }
 
 // ProcessRate returns how many short processes per second can write through an SDK. Each of them
-// stays registered for the default TTL.
+// stays registered for the default TTL. With a limit for each user, this is the rate of one user.
 func (c Cluster) ProcessRate() float64 {
 	const msPerSecond = 1000
-	return msPerSecond * float64(c.Settings[fsm.MaxClients]) / float64(c.Settings[fsm.ClientTTL])
+	return msPerSecond * float64(c.Settings[c.ClientLimit()]) / float64(c.Settings[fsm.ClientTTL])
+}
+
+// ClientLimit returns the lower of the two quotas for a user's registrations.
+func (c Cluster) ClientLimit() fsm.Setting {
+	if perUser := c.Settings[fsm.MaxClientsPerUser]; perUser > 0 && perUser < c.Settings[fsm.MaxClients] {
+		return fsm.MaxClientsPerUser
+	}
+	return fsm.MaxClients
 }
 
 func (c Cluster) residentReserve(m Member, w Workload) float64 {

@@ -39,6 +39,8 @@ var store = section{
 			times(3, no("The HTTP library chooses the address, so [list every node](../operations/network.md#one-address-is-enough)."))),
 		row("After a timeout, you can find out whether a write was applied.",
 			goEngine("TestWaitReturnsResultOfTimedOutWrite"), allSDKs("unknown outcome")),
+		row("Another process can repeat a write whose outcome is unknown, with the text in its error.",
+			no("Wait for the result through the `UnknownError`, or use a journal."), allSDKs("ticket after later writes")),
 		row("After a registration expires, only writes that did not run are sent again.",
 			goEngine("TestExpiredClientResendsOnlyWritesThatDidNotRun"), allSDKs("session expiry in flight")),
 		row("A write with your own idempotency key, or a journal label in Go, is applied once across restarts.",

@@ -362,21 +362,26 @@ def test_the_responses_of_concurrent_writes_count_together(writes, acknowledgmen
     assert nodes.registry_calls().count("keepalive") == acknowledgments
 
 
-def test_the_last_concurrent_write_acknowledges_a_later_large_response():
+@pytest.mark.parametrize(
+    "reply", [COUNTED, decided(409, "BELOW_MIN", "not_applied"), decided(409, "CANCELLED", "not_applied")]
+)
+def test_the_last_concurrent_write_acknowledges_a_later_large_response(reply):
     async def main():
         async def respond(request):
-            if request.url.params["sequence"] == "2":
+            if request.url.params.get("sequence") != "1":
                 return LARGE
             assert await client.increment("large") == 1
             assert nodes.registry_calls() == ["register"]
-            return COUNTED
+            return reply
 
         nodes.scripts[None] = [respond]
         client = nodes.client(kvonce.AsyncClient)
-        await client.increment("small")
+        with suppress(kvonce.KvonceError):
+            await client.increment("small")
 
     nodes = Nodes()
     asyncio.run(main())
+    assert nodes.registry_calls() == ["register", "keepalive"]
     assert nodes.registry_requests[-1].url.params["first_outstanding"] == "3"
 
 

@@ -226,16 +226,22 @@ timedTest("the responses of concurrent writes count together", async () => {
   }
 });
 
-timedTest("a large response behind a slow write is acknowledged by that write", async () => {
-  const { client, respond, to } = fakeCluster();
-  await client.increment("k");
-  respond.numbered = inTurn(after(100, applied), large);
-  const slow = client.increment("slow");
-  await client.increment("large");
-  assert.deepEqual(to("keepalive"), []);
-  await slow;
-  assert.deepEqual(to("keepalive").map(({ query }) => query.first_outstanding), ["4"]);
-});
+for (const [name, reply] of [
+  ["is applied", applied],
+  ["is declined", decided(409, "BELOW_MIN", "not_applied")],
+  ["falls back", cancelled],
+]) {
+  timedTest(`a large response is acknowledged by an earlier, slow write that ${name}`, async () => {
+    const { client, respond, to } = fakeCluster();
+    await client.increment("k");
+    respond.numbered = inTurn(after(100, reply), large);
+    const slow = Promise.allSettled([client.increment("slow")]);
+    await client.increment("large");
+    assert.deepEqual(to("keepalive"), []);
+    await slow;
+    assert.deepEqual(to("keepalive").map(({ query }) => query.first_outstanding), ["4"]);
+  });
+}
 
 timedTest("an acknowledgment that fails, times out or is aborted leaves the result alone", async (clock) => {
   const { client, respond } = fakeCluster({ numbered: large, keepalive: frozen });

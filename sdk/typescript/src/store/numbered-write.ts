@@ -65,9 +65,11 @@ export class NumberedWrite<T> {
     const command = { method, path, body, decode: (reply: Reply) => this.#decode(reply) };
     const result = await this.#request.send(this.#transport, command, limits, () => this.#takeNumber());
     if (this.#foundUnusable) return { kind: "unnumbered" };
+    const isResolved = !(result instanceof KvonceError) || result.outcome === "not_applied";
+    if (isResolved) this.#settleResolved();
+    const mustAcknowledge = isResolved && this.#sequence > 0 && this.#registration.needsAcknowledgment();
+    if (mustAcknowledge) await this.#acknowledge(deadline, limits.signal);
     if (result instanceof KvonceError) return this.#fail(result);
-    this.#settleResolved();
-    if (this.#registration.needsAcknowledgment()) await this.#acknowledge(deadline, limits.signal);
     return { kind: "succeeded", value: result.value };
   }
 
@@ -94,7 +96,7 @@ export class NumberedWrite<T> {
     this.#registration.numbers.settle(this.#sequence);
   }
 
-  /** The write has succeeded whatever happens here. After a failure, its response expires. */
+  /** The write is decided whatever happens here. After a failure, the responses expire. */
   async #acknowledge(deadline: number, signal: AbortSignal | undefined): Promise<void> {
     const { identity, numbers } = this.#registration;
     const limits = { timeoutMs: Math.min(msUntil(deadline), MAX_ACKNOWLEDGMENT_MS), signal };
@@ -103,7 +105,6 @@ export class NumberedWrite<T> {
 
   #fail(error: KvonceError): NumberedResult<T> {
     if (ENDS_REGISTRATION.includes(error.code)) this.#registration.retire();
-    if (error.outcome === "not_applied") this.#settleResolved();
     if (this.#wasRejectedByRegistry(error)) return { kind: "rejected", cause: this.#request.causeOf(error) };
     if (!this.#request.maybeSent) {
       this.#registration.numbers.settle(this.#sequence);

@@ -23,7 +23,7 @@ from .ticket import VOID_TICKET, Ticket
 
 T = TypeVar("T")
 
-_ACKNOWLEDGMENT_TIMEOUT = 1.0  # the write has succeeded, so an outage must not delay its result
+_ACKNOWLEDGMENT_TIMEOUT = 1.0  # the write is decided, so an outage must not delay its result
 # With the outcome "not_applied", the log has decided that the write never runs under its number.
 _NEVER_RUNS = ("CLIENT_EXPIRED", "CANCELLED")
 # These attempts did not run, but they say nothing about earlier ones.
@@ -86,13 +86,17 @@ class NewWrite(Generic[T]):
         try:
             result = yield from attempts.run(self._cluster, self._remaining())
         except KvonceError as error:
-            raise self._judge(error, attempts) from error.__cause__
+            failure = self._judge(error, attempts)
+            if attempts.history.rejected and registration.needs_acknowledgment():
+                yield from self._acknowledge(registration.identity)
+            raise failure from error.__cause__
         except BaseException:
             self._leave_unresolved()
             raise
         self._applied = True
         self.outcome = "unknown" if self._conditional else "applied"
-        if registration.settle_success(self._sequence, sent, attempts.response_bytes):
+        registration.settle_success(self._sequence, sent, attempts.response_bytes)
+        if registration.needs_acknowledgment():
             yield from self._acknowledge(registration.identity)
         return result
 
@@ -130,6 +134,7 @@ class NewWrite(Generic[T]):
             return _NotTakenError(attempts.full_quota or error.message)
         if attempts.history.rejected:
             self._applied = False  # a repeat must not give a declined write a second chance
+            self.outcome = "not_applied"
         else:
             self._drop_number()
         return error

@@ -112,14 +112,17 @@ class SharedRegistration:
         with self._mutex:
             self._sequences.settle(sequence)
 
-    def settle_success(self, sequence: int, sent: Instant, response_bytes: int) -> bool:
-        """Report whether the call must send an acknowledgment. Of concurrent writes, only the last does."""
+    def settle_success(self, sequence: int, sent: Instant, response_bytes: int) -> None:
         with self._mutex:
             self._sequences.settle(sequence)
             self._used_at = max(self._used_at, sent)
             self._stored_bytes[sequence] = response_bytes + _RESPONSE_OVERHEAD
             if response_bytes > _LARGE_RESPONSE_BYTES and self._last_sequence < math.inf:
                 self.retire()  # an unresolved write would keep further ones too
+
+    def needs_acknowledgment(self) -> bool:
+        """Of concurrent writes, only the last one acknowledges their responses."""
+        with self._mutex:
             if self._sequences.has_outstanding():
                 return False
             return sum(self._stored_bytes.values()) > _LARGE_RESPONSE_BYTES + _RESPONSE_OVERHEAD

@@ -143,9 +143,8 @@ final class DefaultWrite<T> {
             }
             return recover(registration, call, e);
         }
-        if (registration.settleApplied(sequence, call.responseBytes())) {
-            acknowledge(registration);
-        }
+        registration.settleApplied(sequence, call.responseBytes());
+        acknowledgeIfNeeded(registration);
         return result;
     }
 
@@ -158,12 +157,15 @@ final class DefaultWrite<T> {
     }
 
     /** Frees the space of large responses. The process may never write again, which would do the same. */
-    private void acknowledge(SharedRegistration registration) {
+    private void acknowledgeIfNeeded(SharedRegistration registration) {
+        if (!registration.needsAcknowledgment()) {
+            return;
+        }
         Request<Json> keepalive = registration.identity().keepalive(registration::firstOutstanding);
         try {
             keepalive.call(cluster, Math.min(Durations.until(deadline), ACKNOWLEDGE_MILLIS));
         } catch (KvonceException e) {
-            return; // The write has succeeded, and the responses expire with the registration.
+            return; // The write is decided, and the responses expire with the registration.
         }
     }
 
@@ -176,6 +178,7 @@ final class DefaultWrite<T> {
         KvonceException reviewed = error.is("NOT_SENT") ? error.restate(Outcome.REFUSED, "") : error;
         if (reviewed.outcome() == Outcome.NOT_APPLIED) {
             registration.settleNotApplied(sequence, call.wasRejectedByLog());
+            acknowledgeIfNeeded(registration);
         } else {
             registration.leaveUnresolved();
         }

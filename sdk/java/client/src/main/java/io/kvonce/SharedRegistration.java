@@ -91,13 +91,16 @@ final class SharedRegistration {
         return numbers.firstOutstanding();
     }
 
-    /** Returns whether the call must send an acknowledgment. Of concurrent writes, only the last does. */
-    synchronized boolean settleApplied(long sequence, int responseBytes) {
+    synchronized void settleApplied(long sequence, int responseBytes) {
         noteActivity(numbers.settle(sequence));
         storedBytes.put(sequence, responseBytes + RESPONSE_OVERHEAD);
         if (responseBytes > LARGE_RESPONSE_BYTES && lastSequence < Long.MAX_VALUE) {
             retire(); // An unresolved write would keep further ones too.
         }
+    }
+
+    /** Of concurrent writes, only the last one acknowledges their responses. */
+    synchronized boolean needsAcknowledgment() {
         if (!numbers.outstanding().isEmpty()) {
             return false;
         }

@@ -189,6 +189,18 @@ class DefaultWriteTest extends WithScriptedNode {
     }
 
     @Test
+    void declinedWriteAcknowledgesALargeResponseThatOvertookIt() throws Exception {
+        node.replies = request -> request.has("/held") ? heldReply.join() : LARGE;
+        Future<KvonceException> held = Cluster.THREADS.submit(
+                () -> failsWith("BELOW_MIN", Outcome.NOT_APPLIED, () -> client.increment("held", -1)));
+        Checks.eventually(() -> !node.matching("/held").isEmpty());
+        client.increment("n", 1);
+        heldReply.complete(decision(409, "BELOW_MIN", "not_applied"));
+        held.get();
+        assertEquals(1, node.matching("/keepalive").size());
+    }
+
+    @Test
     void interruptedAcknowledgmentStillReturnsTheResult() {
         interruptAt("/keepalive", LARGE);
         assertEquals(5, client.increment("n", 1));

@@ -251,8 +251,11 @@ class SharedRegistrationTest extends WithScriptedNode {
         for (int writes : List.of(1, 2, 4)) {
             List<Long> sequences =
                     Stream.generate(() -> registration.assign(Moment.now()).orElseThrow()).limit(writes).toList();
-            long acknowledgments = sequences.stream().filter(each -> registration.settleApplied(each, 1500)).count();
-            assertEquals(writes == 4 ? 1 : 0, acknowledgments);
+            for (long sequence : sequences) {
+                assertFalse(registration.needsAcknowledgment());
+                registration.settleApplied(sequence, 1500);
+            }
+            assertEquals(writes == 4, registration.needsAcknowledgment());
         }
     }
 

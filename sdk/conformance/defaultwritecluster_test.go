@@ -164,10 +164,21 @@ func testResponseQuota(e *env) {
 	c, p := e.proxied()
 	k := p.unresolved(c, hideOutcome, e.addOne())
 	txn := e.counting(e.fill("large", size))
+	// The first large response retires the registration, so all writes must be numbered before it.
+	numbered := make(chan struct{})
+	p.always(txnRoute, holdUntil(numbered))
 	var calls []*call
 	for range writes {
 		calls = append(calls, c.send("txn", txn))
 	}
+	eventually(e.T, "all writes have a number", func() bool {
+		sequences := map[string]bool{}
+		for _, r := range p.received(txnRoute) {
+			sequences[r.parameter("sequence")] = true
+		}
+		return len(sequences) >= writes
+	})
+	close(numbered)
 	var values []string
 	for _, write := range calls {
 		results := resultOf[txnResult](write).Results

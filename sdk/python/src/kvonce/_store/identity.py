@@ -47,10 +47,11 @@ class Identity:
         target = f"{write.target}{separator}{self._query()}&salt={salt}"
         return replace(write, target=target, headers=_headers(self.secret), parse=parse, stamp=stamp, review=review)
 
-    def own_request(self, name: str, stamp: Callable[[], str], *, protected: bool) -> Request[object]:
+    def own_request(self, name: str, stamp: Callable[[], str]) -> Request[object]:
         """Return a keepalive or a close. `stamp` must add the first outstanding number."""
         target = f"/v1/clients/{name}?{self._query()}"
-        return Request("read", "POST", target, httpx.Response.json, None, _headers(self.secret), protected, stamp=stamp)
+        headers = _headers(self.secret)
+        return Request("read", "POST", target, httpx.Response.json, None, headers, protected=True, stamp=stamp)
 
     def _query(self) -> str:
         return f"cluster_id={self.cluster_id}&client_id={self.client_id}"

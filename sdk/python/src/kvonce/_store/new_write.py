@@ -153,7 +153,7 @@ class NewWrite(Generic[T]):
 
         with suppress(KvonceError):  # the response then lasts until the next write, or the TTL
             timeout = min(self._remaining(), _ACKNOWLEDGMENT_TIMEOUT)
-            yield from self._cluster.call(identity.own_request("keepalive", stamp, protected=True), timeout)
+            yield from self._cluster.call(identity.own_request("keepalive", stamp), timeout)
         yield Sleep(0)  # a cancellation that was deferred must arrive here, to get the write's ticket
 
     def _send_keyed(self) -> Flow[T]:

@@ -174,7 +174,7 @@ class Registration:
             self.check_process()
             return f"{before_attempt()}&first_outstanding={self.first_outstanding()}"
 
-        return self.owner.cluster.call(self.identity.own_request(name, stamp, protected=True), timeout)
+        return self.owner.cluster.call(self.identity.own_request(name, stamp), timeout)
 
     def _renew(self) -> Flow[None]:
         sent = now()
